@@ -157,6 +157,18 @@ routes! {
     /// Deletes a part of a repository. It is repeated until nothing is left.
     DeleteVolumeBackups { namespace: String, claim: String, id: String } =
         DELETE "/volume-backups/{namespace}/{claim}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
+    /// The same for the repositories that are `damaged`, or `inherited` from before a restore of the cluster.
+    #[non_exhaustive]
+    DeleteVolumeRepositories { namespace: String, claim: String, which: String, id: String } =
+        DELETE "/volume-backups/{namespace}/{claim}/repositories/{which}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
+    /// Declares the claim's present data right. The response is the claim as it was.
+    #[non_exhaustive]
+    AcceptVolumeBackups { namespace: String, claim: String } =
+        POST "/volume-backups/{namespace}/{claim}/accept" => 200 ClaimBackups, Authenticated, IfNotExecuted;
+    /// Has all data of the claim's backups read back soon.
+    #[non_exhaustive]
+    VerifyVolumeBackups { namespace: String, claim: String } =
+        POST "/volume-backups/{namespace}/{claim}/verify" => 202 ClaimBackups, Authenticated, Always;
 
     /// A [`barque_upgrade::Action`] on one of the `masters` or `nodes`. The body is an upload's chunk.
     UpgradeAction { kind: String, name: String, action: String, parameters: Pairs } body: Raw =

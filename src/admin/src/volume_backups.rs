@@ -45,9 +45,46 @@ pub struct ClaimBackups {
     pub restore: Option<Restore>,
     /// The id of the last restore that has finished.
     pub restored: Option<String>,
+    /// What masters of 0.3.0 do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<ClaimLineage>,
+}
+
+/// Which backup is the right one for a claim, and whether it can be relied on.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ClaimLineage {
+    /// The last good backup that the present data descends from. It may be another claim's.
+    pub current: Option<VolumeBackup>,
+    /// The cluster was restored, and has not read the bucket yet, which may have a later one.
+    pub is_provisional: bool,
+    /// The folder in the bucket that gets its backups.
+    pub folder: String,
+    /// When its backups were last read back without a fault, as Unix time.
+    pub verified: Option<i64>,
+    /// A verification that was asked for has not ended.
+    pub is_verifying: bool,
+    /// Why the last one could not be done, or the damage that is known.
+    pub verification_failure: Option<String>,
+    /// The dump that its Pod's restore command is yet to load.
+    pub loading: Option<String>,
+    /// It has a Pod that names that command.
+    pub has_loader: bool,
+    /// How often the command has failed.
+    pub load_failures: u32,
+    /// It holds no data, and only keeps the services of a Compose project on one node.
+    pub is_anchor: bool,
+    /// What to do about [`ClaimBackups::problem`].
+    pub remedy: Option<String>,
 }
 
 impl ClaimBackups {
+    /// The backup that a restore takes unless another is named.
+    pub fn current(&self) -> Option<&VolumeBackup> {
+        self.lineage.as_ref().map_or_else(|| self.newest(), |lineage| lineage.current.as_ref())
+    }
+
     /// The newest backup of this claim itself, and not of an earlier one with its name.
     pub fn newest(&self) -> Option<&VolumeBackup> {
         self.backups.iter().find(|backup| self.claim_uid.as_ref().is_none_or(|uid| *uid == backup.claim_uid))
@@ -69,17 +106,59 @@ pub struct VolumeBackup {
     pub consistency: String,
     /// The size of its files, if that is known.
     pub bytes: Option<u64>,
+    /// What masters of 0.3.0 do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<BackupLineage>,
+}
+
+/// Where a backup comes from, and what speaks against it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct BackupLineage {
+    /// The epoch of the cluster that took it.
+    pub epoch: u32,
+    /// The nearest backup that its data descends from.
+    pub parent: Option<String>,
+    /// Its repository's folder in the bucket.
+    pub folder: String,
+    /// When that was last read back with this backup in it, as Unix time.
+    pub verified: Option<i64>,
+    /// Any of `shrunk`, `before load`, `foreign`, `left behind`, `damaged`, `repaired` and `inherited`.
+    pub notes: Vec<String>,
+}
+
+/// How long ago a Unix time was, for people, such as `5 min`.
+pub fn age(time: i64, now: i64) -> String {
+    match now.saturating_sub(time) / 60 {
+        ..-1 => "future".to_owned(),
+        minutes @ ..120 => format!("{} min", minutes.max(0)),
+        minutes @ ..2_880 => format!("{} h", minutes / 60),
+        minutes => format!("{} d", minutes / 1_440),
+    }
+}
+
+/// A size in binary units.
+pub fn size(count: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut value = count as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
 impl VolumeBackup {
+    /// See [`BackupLineage::notes`].
+    pub fn notes(&self) -> &[String] {
+        self.lineage.as_ref().map_or(&[], |lineage| &lineage.notes)
+    }
+
     /// Its age for people, such as `5 min`.
     pub fn age(&self, now: i64) -> String {
-        match now.saturating_sub(self.time) / 60 {
-            ..-1 => "future".to_owned(),
-            minutes @ ..120 => format!("{} min", minutes.max(0)),
-            minutes @ ..2_880 => format!("{} h", minutes / 60),
-            minutes => format!("{} d", minutes / 1_440),
-        }
+        age(self.time, now)
     }
 
     /// As in "the backup is `5 min old`".
@@ -104,7 +183,7 @@ impl VolumeBackup {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RestoreRequest {
-    /// The id of a backup of any claim in the namespace. With `abandon`, empty is the newest in the bucket.
+    /// The id of a backup of any claim in the namespace. With `abandon`, empty is the claim's current one, or none for an anchor.
     pub backup: String,
     /// An administrator declares that the volume's machine is off. The volume goes to another node.
     #[serde(default)]

@@ -35,6 +35,7 @@ mod testing;
 pub mod tolerations;
 pub mod uniqueness;
 pub mod validation;
+pub mod volume_dumps;
 pub mod volume_move;
 pub mod volume_restore;
 pub mod yaml;

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! in place:    Copying ─► Switching ─► (none)          either may end in Failed, with the data untouched
-//! lost node:   Awaiting ─► Unplaced ─► Filling ─► (none)
+//! lost node:   Awaiting ─► Unplaced ─► Filling ─► (none)     without Unplaced if a machine takes the lost one's place
 //! new claim:                           Filling ─► (none)
 //! ```
 
@@ -53,9 +53,9 @@ pub struct Restore {
     pub id: String,
     /// How far it has come.
     pub phase: Phase,
-    /// The [repository](repository) that has the backup.
+    /// The [repository](repository) that has the backup. Without one, the volume is created empty.
     pub repository: String,
-    /// The backup's id. Without one, the newest is taken.
+    /// The backup's id. Without one, the leader chooses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
     /// Only backups of the claim with this UID count as the newest.
@@ -136,8 +136,10 @@ fn affinity(label: &str, value: &str) -> Value {
 /// Whether an update only takes a node-local volume off its node for a restore, or gives it a new one.
 pub fn is_relocation(new: &Object, old: &Object) -> bool {
     let phase = |volume: &Object| Restore::of(volume).map(|restore| restore.phase);
-    let is_step =
-        matches!((phase(old), phase(new)), (_, Some(Phase::Unplaced)) | (Some(Phase::Unplaced), Some(Phase::Filling)));
+    let is_step = matches!(
+        (phase(old), phase(new)),
+        (_, Some(Phase::Unplaced)) | (Some(Phase::Awaiting | Phase::Unplaced), Some(Phase::Filling))
+    );
     // Whoever may update the volume can write the record, and must not reach just any directory by it.
     let parent = new.text(&["spec", "local", "path"]).strip_suffix(old.name());
     let rest = |volume: &Object| {

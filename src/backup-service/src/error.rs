@@ -44,6 +44,10 @@ pub enum Error {
     NoRoom(PathBuf),
     #[error("only backups under a recovery key are uploaded: run `barque cluster recovery-key`, and keep the key")]
     NoRecoveryKey,
+    #[error("this cluster is a copy, and writes nothing to its original's bucket: set another backup.s3.prefix")]
+    Copy,
+    #[error(transparent)]
+    Record(#[from] barque_store::tables::DecodeError),
 }
 
 impl From<Error> for StatusError {

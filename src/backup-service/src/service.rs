@@ -6,7 +6,7 @@ use barque_admin::backups::{BackupFile, BucketBackups, MasterBackups, Taken};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_api::{Reason, StatusError};
-use barque_backup::{BackupName, Bucket, S3Config, Stored};
+use barque_backup::{BackupName, Bucket, History, S3Config, Stored};
 use barque_config::{BackupConfig, Extensions, ServerConfig};
 use barque_process::errors::chain;
 use barque_process::files::FileError;
@@ -210,6 +210,9 @@ impl Backups {
     ) -> Result<String, Error> {
         if !written.sealed {
             return Err(Error::NoRecoveryKey);
+        }
+        if !History::of(&self.source.store.view().snapshot())?.may_write_to(s3) {
+            return Err(Error::Copy);
         }
         let name = &written.file.name;
         let key = bucket.key(&self.directory.cluster_id, self.directory.epoch, name);

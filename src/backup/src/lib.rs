@@ -6,6 +6,7 @@
 
 mod bundle;
 mod format;
+mod history;
 mod key;
 mod name;
 mod s3;
@@ -14,6 +15,7 @@ pub mod stored_keys;
 pub use barque_settings::S3Config;
 pub use bundle::Bundle;
 pub use format::{Backup, FormatError, Sealer, Unsealed, verify};
+pub use history::History;
 pub use key::{KeyError, RecoveryKey};
 pub use name::BackupName;
 pub use s3::{Bucket, S3Error, Stored};

@@ -61,15 +61,24 @@ pub struct Request {
 
 /// Installs, printing its progress.
 pub async fn run(request: &Request) -> Result<(), Error> {
-    install(request, None).await
+    install(request, None, restore::PlanOptions::default()).await
 }
 
 /// As [`run`], but the cluster comes from a backup. The request's invitation and networks are not used.
 pub async fn run_restore(request: &Request, backup: &Restore) -> Result<(), Error> {
-    install(request, Some(backup)).await
+    run_restore_with_plan(request, backup, restore::PlanOptions::default()).await
 }
 
-async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Error> {
+/// As [`run_restore`], with options for the plan.
+pub async fn run_restore_with_plan(
+    request: &Request,
+    backup: &Restore,
+    plan: restore::PlanOptions,
+) -> Result<(), Error> {
+    install(request, Some(backup), plan).await
+}
+
+async fn install(request: &Request, backup: Option<&Restore>, plan: restore::PlanOptions) -> Result<(), Error> {
     if !detect::is_root() {
         return Err(Error::NotRoot);
     }
@@ -125,7 +134,8 @@ async fn install(request: &Request, backup: Option<&Restore>) -> Result<(), Erro
     if roles.master {
         let config = match backup {
             Some(backup) => {
-                restore::write_for(backup, &identity, &request.place, None, installed.ca().as_deref(), new_node).await?
+                restore::write_for(backup, plan, &identity, &request.place, None, installed.ca().as_deref(), new_node)
+                    .await?
             }
             None => set_up_master(request, &identity, installed.master.take()).await?,
         };

@@ -9,6 +9,7 @@ use serde::Deserialize;
 const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 pub(crate) const SEQUENCE_TAG: &str = "sequence=";
 pub(crate) const CONSISTENCY_TAG: &str = "consistency=";
+pub(crate) const TASK_TAG: &str = "task=";
 
 /// How a backup was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +52,8 @@ pub struct Backup {
     pub consistency: Consistency,
     /// The name of its one file or directory.
     pub entry: String,
+    /// The task that took it. Those of 0.3.0 name none.
+    pub task: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -77,6 +80,7 @@ pub(crate) fn parse(json: &[u8]) -> serde_json::Result<Vec<Backup>> {
                 .find(|it| tag(CONSISTENCY_TAG) == Some(it.name()))
                 .unwrap_or(Consistency::Live),
             entry: Path::new(snapshot.paths.first()?).file_name()?.to_str()?.to_owned(),
+            task: tag(TASK_TAG).map(str::to_owned),
             claim_uid: snapshot.hostname,
             id: snapshot.id,
         })
@@ -87,6 +91,8 @@ pub(crate) fn parse(json: &[u8]) -> serde_json::Result<Vec<Backup>> {
     Ok(all)
 }
 
+/// Retention as a leader of 0.3.0 asks for it; later ones name the backups to remove.
+///
 /// Those backups of one claim that are neither among its newest `keep`, nor the newest of one of its last `days`
 /// days. No clock is read. An earlier claim of the same name keeps its own, or the backups of an empty
 /// replacement would push out the only ones with data.

@@ -2,16 +2,20 @@
 //!
 //! A snapshot has either the directory `/data` or one file with a command's output. Its host is the claim's UID.
 //! Its tags hold its consistency and a sequence number, which orders the backups whatever the clocks said.
+//! Further tags say which task took it in which epoch of the cluster, and which backup it descends from.
 
 mod backups;
+mod check;
 mod error;
 mod holes;
 mod process;
 mod session;
 #[cfg(test)]
 mod tests;
+mod vanished;
 
 pub use backups::{Backup, Consistency, expired};
+pub use check::Depth;
 pub use error::Error;
 pub use session::{DATA, Label, Restic, Summary};
 

@@ -17,7 +17,7 @@ const MAX_LINE_BYTES: u64 = 64 << 10;
 /// Requests whose retries are followed at once.
 const MAX_RETRIED: usize = 256;
 /// What restic prints between a request and its error.
-const RETRYING: &str = " returned error, retrying after ";
+pub(crate) const RETRYING: &str = " returned error, retrying after ";
 
 /// restic at a low priority for CPU and disk. The kernel kills it if this process dies.
 pub(crate) fn command() -> Command {

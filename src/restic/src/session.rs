@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use barque_model::k8s_openapi::jiff::Timestamp;
+use barque_model::world::World;
 use barque_process::run::{Run, RunError};
 use bytes::{Bytes, BytesMut};
 use futures::stream::BoxStream;
@@ -14,18 +15,20 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::backups::{self, Backup, CONSISTENCY_TAG, Consistency, SEQUENCE_TAG};
+use crate::backups::{self, Backup, CONSISTENCY_TAG, Consistency, SEQUENCE_TAG, TASK_TAG};
 use crate::error::{Error, shortened};
 use crate::process::{self, Running};
+use crate::vanished::FileErrors;
 use crate::{Repository, holes};
 
 /// The name of the directory in a backup of files.
 pub const DATA: &str = "data";
 /// For how long a request to the bucket is retried: at first, and in the middle of work that would be lost.
 const FIRST_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_TIMEOUT: Duration = Duration::from_secs(45);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(45);
 const OPEN_TIMEOUT: Duration = Duration::from_mins(3);
 /// A backup without progress fails after so long. Between a Pod's commands, a database may be locked meanwhile.
 const STALL_MINUTES: u64 = 30;
@@ -60,11 +63,13 @@ pub struct Summary {
 pub struct Restic {
     repository: Repository,
     /// For temporary files. It is the caller's to remove.
-    scratch: PathBuf,
-    cache: Option<PathBuf>,
+    pub(crate) scratch: PathBuf,
+    pub(crate) cache: Option<PathBuf>,
     /// Its version is 0.14.
     is_oldest: bool,
     password: usize,
+    /// The task of the next backups, and their other tags.
+    lineage: Option<(String, String)>,
     /// The newest first.
     pub backups: Vec<Backup>,
     /// The bucket had no repository.
@@ -96,8 +101,16 @@ impl Restic {
             tokio::fs::write(scratch.join("ca.pem"), &repository.ca_pem).await?;
         }
         let (scratch, cache) = (scratch.to_owned(), cache.map(Path::to_owned));
-        let mut restic =
-            Self { repository, scratch, cache, is_oldest, password: 0, backups: Vec::new(), is_new: false };
+        let mut restic = Self {
+            repository,
+            scratch,
+            cache,
+            is_oldest,
+            password: 0,
+            lineage: None,
+            backups: Vec::new(),
+            is_new: false,
+        };
         let found = timeout(OPEN_TIMEOUT, restic.find(create)).await;
         found.map_err(|_| Error::Bucket("it does not respond".to_owned()))??;
         Ok(restic)
@@ -120,8 +133,18 @@ impl Restic {
         Err(Error::WrongPassword)
     }
 
-    /// Secrets go into the environment, which other users cannot read. Nothing else of ours does.
+    /// Has the next backups record their task, the cluster's epoch, and the backup that they descend from, if any.
+    pub fn set_lineage(&mut self, task: &str, epoch: u32, parent: &str) {
+        let parent = if parent.is_empty() { "none" } else { parent };
+        self.lineage = Some((task.to_owned(), format!("epoch={epoch},parent={parent}")));
+    }
+
     fn command(&self, arguments: &[&str]) -> Command {
+        self.command_with(self.cache.as_deref(), arguments)
+    }
+
+    /// Secrets go into the environment, which other users cannot read. Nothing else of ours does.
+    pub(crate) fn command_with(&self, cache: Option<&Path>, arguments: &[&str]) -> Command {
         let (repository, mut command) = (&self.repository, process::command());
         let uses_proxy = std::env::var("BARQUE_PROXY_ALL").is_ok_and(|value| value == "true");
         let is_passed = |name: &str| {
@@ -143,7 +166,7 @@ impl Restic {
         ]);
         command.env("TMPDIR", &self.scratch).current_dir(&self.scratch);
         command.args(["--option", if is_virtual_host { "s3.bucket-lookup=dns" } else { "s3.bucket-lookup=path" }]);
-        match &self.cache {
+        match cache {
             Some(cache) => command.arg("--cache-dir").arg(cache),
             None => command.arg("--no-cache"),
         };
@@ -199,29 +222,16 @@ impl Restic {
     pub async fn back_up_files(&mut self, parent: &Path, label: Label<'_>) -> Result<Summary, Error> {
         let mut command = self.backup_command(label, &[DATA]);
         let (mut running, _, stdout) = Running::start(command.current_dir(parent), RETRY_TIMEOUT)?;
-        let (mut unread, mut has_vanished) = (None, false);
-        let see = |line: &str| {
-            let Some(error) = serde_json::from_str::<Value>(line).ok().filter(|it| it["message_type"] == "error")
-            else {
-                return;
-            };
-            let item = error["item"].as_str().unwrap_or_default();
-            // 0.14 prints Go's error as it is, and 0.17 its text.
-            let is_gone = error["error"]["Err"] == 2
-                || error["error"]["message"].as_str().is_some_and(|text| text.contains("no such file"))
-                || parent.join(item).symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-            if is_gone && label.consistency != Consistency::Stopped {
-                has_vanished = true;
-            } else if error["during"] != "scan" {
-                unread.get_or_insert_with(|| shortened(&format!("{item}: {}", error["error"])));
-            }
-        };
+        let (mut errors, began) = (FileErrors::default(), World::system().now().as_second());
+        let see = |line: &str| errors.see(line, label.consistency != Consistency::Stopped);
         let (code, summary) =
             tokio::try_join!(running.finish(&[0, INCOMPLETE], see), follow(stdout, label.consistency))?;
         let summary = self.note(summary, label, DATA)?;
-        if code == INCOMPLETE && (unread.is_some() || !has_vanished) {
-            let why = format!("a file cannot be read: {}", unread.unwrap_or_default());
-            return Err(Error::Failed(self.discard(&summary, why).await));
+        let parent = parent.to_owned();
+        if code == INCOMPLETE
+            && let Some(why) = spawn_blocking(move || errors.fault(&parent, began)).await.map_err(io::Error::from)?
+        {
+            return Err(Error::Failed(self.discard(&summary, format!("a file cannot be read: {why}")).await));
         }
         Ok(summary)
     }
@@ -256,6 +266,7 @@ impl Restic {
             self.next_sequence(),
             label.consistency.name()
         ));
+        command.args(self.lineage.as_ref().map(|(task, others)| format!("--tag={TASK_TAG}{task},{others}")));
         // By itself restic would go by the times, and so stay with a backup from the future.
         let is_parent = |it: &&Backup| it.claim_uid == label.claim_uid && it.consistency != Consistency::Command;
         let parent = self.backups.iter().find(is_parent).filter(|_| label.consistency != Consistency::Command);
@@ -272,6 +283,7 @@ impl Restic {
             claim_uid: label.claim_uid.to_owned(),
             consistency: label.consistency,
             entry: entry.to_owned(),
+            task: self.lineage.as_ref().map(|(task, _)| task.clone()),
         };
         self.backups.insert(0, backup);
         Ok(summary)
@@ -296,7 +308,36 @@ impl Restic {
         if self.backups.iter().any(|backup| ids.iter().any(|id| backup.id.starts_with(id))) {
             return Err(Error::Bucket("it does not delete a snapshot; check the key's rights".to_owned()));
         }
-        if prune { self.run_exclusive(&["prune", "--quiet"], "").await } else { Ok(()) }
+        if prune { self.prune().await } else { Ok(()) }
+    }
+
+    /// Removes the data that no backup has, such as that of failed attempts.
+    pub async fn prune(&self) -> Result<(), Error> {
+        self.run_exclusive(&["prune", "--quiet"], "").await
+    }
+
+    /// The least that [`Restic::restore`] writes. Where holes stay holes, the files' sizes would say too much.
+    pub async fn bytes_to_restore(&self, backup: &Backup) -> Result<u64, Error> {
+        let is_dense = self.is_oldest || backup.consistency == Consistency::Command;
+        let mode = if is_dense { "--mode=restore-size" } else { "--mode=raw-data" };
+        let output =
+            self.run(&["stats", "--json", "--no-lock", "--quiet", mode, &backup.id], "", RETRY_TIMEOUT).await?;
+        let stats: Value = serde_json::from_slice(&output).map_err(|error| Error::Failed(error.to_string()))?;
+        let bytes = stats["total_uncompressed_size"].as_u64().or(stats["total_size"].as_u64());
+        bytes.ok_or_else(|| Error::Failed("it named no size".to_owned()))
+    }
+
+    /// Reads a backup to its end, and returns the size of what [`Restic::dump`] sends.
+    pub async fn read(&self, backup: &Backup) -> Result<u64, Error> {
+        let (output, mut chunks) = mpsc::channel::<Bytes>(1);
+        let count = async {
+            let mut bytes = 0;
+            while let Some(chunk) = chunks.recv().await {
+                bytes += chunk.len() as u64;
+            }
+            Ok(bytes)
+        };
+        Ok(tokio::try_join!(async move { self.dump(backup, &output).await }, count)?.1)
     }
 
     /// Removes stale locks after an error that one has caused. Returns whether another attempt may succeed.
@@ -313,7 +354,7 @@ impl Restic {
         self.run(&arguments, "", RETRY_TIMEOUT).await?;
         if self.is_oldest {
             let target = target.to_owned();
-            tokio::task::spawn_blocking(move || holes::dig(&target)).await.map_err(io::Error::from)??;
+            spawn_blocking(move || holes::dig(&target)).await.map_err(io::Error::from)??;
         }
         Ok(())
     }

@@ -96,3 +96,39 @@ async fn the_repositories_of_releases_list_and_restore() {
         assert_eq!(fs::read_link(copy.join(DATA).join("link")).unwrap(), Path::new("rows"));
     }
 }
+
+#[tokio::test]
+async fn a_lost_or_altered_object_is_damage_and_a_leftover_is_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    let opened = open(root, &["key"], true).await;
+    if !barque_prerequisites::check(!matches!(opened, Err(Error::NotInstalled)), "restic") {
+        return;
+    }
+    let mut restic = opened.unwrap();
+    restic.set_lineage("t1", 7, "");
+    let rows = (0..50_000_u64).flat_map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes()).collect::<Bytes>();
+    restic
+        .back_up_stream("dump", futures::stream::iter([Ok(rows)]).boxed(), label(Consistency::Command))
+        .await
+        .unwrap();
+    let restic = open(root, &["key"], false).await.unwrap();
+    assert_eq!(restic.backups[0].task.as_deref(), Some("t1"));
+    assert_eq!(restic.bytes_to_restore(&restic.backups[0]).await.unwrap(), 400_000);
+
+    let folders = fs::read_dir(root.join("repository/data")).unwrap();
+    let packs = folders.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap()).map(|it| it.unwrap().path());
+    let pack = packs.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let leftover = root.join("repository/data/00").join("0".repeat(63) + "1");
+    fs::write(&leftover, "of a failed attempt").unwrap();
+    assert_eq!(restic.check(Depth::Data(1, 1)).await.unwrap(), None);
+    restic.prune().await.unwrap();
+    assert!(!leftover.exists());
+
+    let mut bytes = fs::read(&pack).unwrap();
+    fs::remove_file(&pack).unwrap();
+    assert!(restic.check(Depth::Structure).await.unwrap().unwrap().ends_with("does not exist"));
+    bytes[100] ^= 1;
+    fs::write(&pack, bytes).unwrap();
+    assert!(restic.check(Depth::Data(1, 1)).await.unwrap().is_some());
+}

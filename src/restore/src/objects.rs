@@ -8,6 +8,7 @@ use barque_admin::operations::Kind;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_apiserver::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
+use barque_backup::History;
 use barque_raft::backup::{Header, Item, Reader, Writer};
 use barque_raft::recovery::{self, Plan, RecoveryError, Restored};
 use barque_raft::{Epoch, FEATURE_LEVEL, Member, Options, TooNew, Vault, feature_level};
@@ -44,6 +45,8 @@ pub struct Objects {
     old_members: BTreeMap<u64, String>,
     seen: Option<LastSeen>,
     read_at: Timestamp,
+    /// See [`Objects::amend`].
+    amendments: Vec<Op>,
 }
 
 impl Objects {
@@ -68,6 +71,7 @@ impl Objects {
             remembered: contents.remembered,
             old_members,
             seen: None,
+            amendments: Vec::new(),
             read_at: World::system().now(),
         })
     }
@@ -117,11 +121,44 @@ impl Objects {
         MasterId(self.old_members.keys().max().unwrap_or(&0).saturating_add(ID_GAP).max(clock))
     }
 
+    /// The epochs that the restored cluster descends from. On the same machines, the volumes go on as they were last
+    /// seen. A newer backup in the bucket says nothing about that: it may be a copy's.
+    fn history(&self, target: Target<'_>) -> Result<Option<Op>, DecodeError> {
+        let mut history = History::of(&self.snapshot)?;
+        let before = history.clone();
+        history.add(Epoch::of(self.header.term).0);
+        if let Some(seen) = self.seen.as_ref().filter(|_| matches!(target, Target::SameMachines(_))) {
+            let later = History::of(&seen.records)?;
+            later.epochs().for_each(|epoch| history.add(epoch));
+            history.copy_of = later.copy_of.or(history.copy_of);
+        }
+        Ok((history != before).then(|| history.put()))
+    }
+
+    /// The objects, with the volumes as [`Objects::restore`] leaves them.
+    pub fn with_restored_volumes(
+        &self,
+        survivors: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> Result<Snapshot, RecoveryError> {
+        let (mut snapshot, history) = (self.snapshot.clone(), self.history(Target::NewMachines).map_err(refused)?);
+        for op in volumes::changes(&self.snapshot, Some(survivors), now).into_iter().chain(history) {
+            snapshot.stage(&op);
+        }
+        Ok(snapshot)
+    }
+
+    /// Has [`Objects::restore`] make these changes after its own.
+    pub fn amend(&mut self, ops: Vec<Op>) {
+        self.amendments.extend(ops);
+    }
+
     /// What every restore changes. Of two changes to a record, the later one counts.
     pub(crate) fn changes(&self, target: Target<'_>) -> Result<Vec<Op>, DecodeError> {
         let dropped = registry::ALL.iter().filter(|table| table.on_restore != OnRestore::Keep);
         let stale = dropped.flat_map(|table| self.snapshot.list(table.resource, None));
         let mut ops: Vec<Op> = stale.map(|record| Op::Delete(record.key().clone())).collect();
+        ops.extend(self.history(target)?);
         let mut staying: &[Member] = &[];
         if let Target::SameMachines(members) = target {
             staying = members;
@@ -206,6 +243,7 @@ impl Objects {
         ops.extend(volumes::changes(snapshot, Some(survivors), now));
         ops.extend(former_masters::record(snapshot, self.last_members(), now));
         ops.extend(self.changes(Target::NewMachines).map_err(refused)?);
+        ops.extend(self.amendments.iter().cloned());
         recovery::restore(self.rewrite(ops, now).as_slice(), &Vault::default(), options, &plan, true)
     }
 }

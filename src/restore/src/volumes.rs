@@ -20,6 +20,7 @@ pub(crate) fn changes(snapshot: &Snapshot, survivors: Option<&BTreeSet<String>>,
         {
             volume.remove(&["metadata", "annotations", RESTORE]);
         }
+        volume.remove(&["metadata", "annotations", barque_api::volume_dumps::LOADING]);
         let [namespace, claim, uid] =
             ["namespace", "name", "uid"].map(|field| record.object().text(&["spec", "claimRef", field]));
         // It has probably been filled, written to and backed up since.

@@ -106,6 +106,10 @@ pub struct VolumeBackupsConfig {
     /// The credentials that nodes get instead of `backup.s3.credentialsFile`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
+    /// A part of each claim's backups is read back this often; 0 is never. By default that is daily, unless the
+    /// cluster has backed volumes up with 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_every_minutes: Option<u64>,
 }
 
 impl Default for VolumeBackupsConfig {
@@ -119,6 +123,7 @@ impl Default for VolumeBackupsConfig {
             cpus: 2,
             mib_per_second: 100,
             credentials_file: None,
+            verify_every_minutes: None,
         }
     }
 }
@@ -136,6 +141,8 @@ impl VolumeBackupsConfig {
     fn check(&self) -> Result<(), ConfigError> {
         let is_period = (1..=Self::MAX_MINUTES).contains(&self.every_minutes);
         require(is_period, "backup.volumes.everyMinutes", "must be between 1 and a year")?;
+        let is_period = self.verify_every_minutes.is_none_or(|minutes| minutes <= Self::MAX_MINUTES);
+        require(is_period, "backup.volumes.verifyEveryMinutes", "must be at most a year")?;
         require((1..=Self::MAX_KEEP).contains(&self.keep), "backup.volumes.keep", "must be between 1 and 100")?;
         require(self.keep_days <= Self::MAX_KEEP, "backup.volumes.keepDays", "must be at most 100")?;
         require((1..=256).contains(&self.concurrency), "backup.volumes.concurrency", "must be between 1 and 256")?;

@@ -1,26 +1,29 @@
 //! All that a snapshot says about each claim's backups. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use barque_admin::volume_backups::VolumeBackup;
-use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes::{self, UNUSED};
-use barque_api::volume_restore::{self, Restore};
-use barque_api::{Object, volume_move};
+use barque_api::volume_restore::{self, BACKUP, Phase, Restore};
+use barque_api::{Object, volume_dumps, volume_move};
+use barque_backup::History;
 use barque_config::VolumeBackupsConfig;
 use barque_operations::volume::api::mounts;
 use barque_runtime::fencing::is_ready;
-use barque_store::Snapshot;
 use barque_store::tables::DecodeError;
+use barque_store::{Op, Precondition, Snapshot};
 
+use crate::lineage::{Damage, Entry, Lineage, Location, Retention, Unloaded, Verdict};
 use crate::policy::Policy;
-use crate::record::{RECORDS, Record};
+use crate::record::{MAX_BACKUPS, RECORDS, Record};
+use crate::state::{Load, STATES, State};
 
 pub const CLAIMS: &str = "persistentvolumeclaims";
 pub const VOLUMES: &str = "persistentvolumes";
 
-/// A claim, or the repository that a deleted one has left.
+/// A claim, or the repository that a deleted one has left. A change is made to a clone; see [`Claim::writes`].
+#[derive(Clone)]
 pub struct Claim {
     /// `NAMESPACE/CLAIM/ID`
     pub repository: String,
@@ -29,7 +32,15 @@ pub struct Claim {
     pub volume: Option<Arc<Object>>,
     pub policy: Policy,
     pub record: Record,
-    is_enabled: bool,
+    pub state: State,
+    pub history: Arc<History>,
+    /// A restore or a load is reading its backups.
+    pub is_read: bool,
+    /// Its backups that other claims were restored from, and have not replaced yet.
+    needed: BTreeSet<String>,
+    pub is_enabled: bool,
+    /// It is being deleted, and no Pod keeps it.
+    is_leaving: bool,
 }
 
 /// Why no node can take a claim's backup now.
@@ -45,29 +56,139 @@ pub enum Unavailable {
 
 /// Sorted by repository, and so by namespace and name.
 pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Claim>, DecodeError> {
-    let mut records: BTreeMap<&str, Record> = RECORDS.all(snapshot)?.into_iter().collect();
-    let mut found = Vec::new();
+    let history = Arc::new(History::of(snapshot)?);
+    let load = |repository: &str, objects: [Option<&Object>; 2]| -> Result<Claim, DecodeError> {
+        let mut claim = Claim {
+            repository: repository.to_owned(),
+            object: None,
+            volume: None,
+            policy: Policy::of(config, &history, objects),
+            record: RECORDS.get(snapshot, repository)?.unwrap_or_default(),
+            state: STATES.get(snapshot, repository)?.unwrap_or_default(),
+            history: Arc::clone(&history),
+            is_read: false,
+            needed: BTreeSet::new(),
+            is_enabled: config.enabled,
+            is_leaving: false,
+        };
+        claim.adopt_record();
+        Ok(claim)
+    };
+    let mut found = BTreeMap::new();
     for object in snapshot.list(CLAIMS, None).map(|record| record.object()) {
         let Some(namespace) = snapshot.find("namespaces", "", object.namespace()).map(|it| it.object()) else {
             continue;
         };
-        let repository = volume_restore::repository(namespace, object.name());
+        let mut claim = load(&volume_restore::repository(namespace, object.name()), [Some(namespace), Some(object)])?;
         let volume = snapshot.find(VOLUMES, "", object.text(&["spec", "volumeName"])).map(|it| it.object());
-        found.push(Claim {
-            record: records.remove(repository.as_str()).unwrap_or_default(),
-            repository,
-            volume: volume.filter(|volume| volume.text(&["spec", "claimRef", "uid"]) == object.uid()).cloned(),
-            policy: Policy::of(config, [Some(namespace), Some(object)]),
-            object: Some(Arc::clone(object)),
-            is_enabled: config.enabled,
-        });
+        claim.volume = volume.filter(|volume| volume.text(&["spec", "claimRef", "uid"]) == object.uid()).cloned();
+        claim.object = Some(Arc::clone(object));
+        claim.is_leaving = object.is_terminating() && claim.pods(snapshot).iter().all(|pod| pod.is_terminating());
+        found.insert(claim.repository.clone(), claim);
     }
-    found.extend(records.into_iter().map(|(repository, record)| {
-        let (repository, policy) = (repository.to_owned(), Policy::of(config, [None, None]));
-        Claim { repository, object: None, volume: None, policy, record, is_enabled: config.enabled }
-    }));
-    found.sort_by(|a, b| a.repository.cmp(&b.repository));
-    Ok(found)
+    let read: BTreeSet<String> = found.values().filter_map(Claim::repository_in_use).collect();
+    let stored = RECORDS.records(snapshot).chain(STATES.records(snapshot)).map(|it| it.key().object.name.to_string());
+    for repository in stored.chain(read.iter().cloned()) {
+        if !found.contains_key(&repository) {
+            found.insert(repository.clone(), load(&repository, [None, None])?);
+        }
+    }
+    link(&mut found);
+    Ok(found.into_values().map(|claim| Claim { is_read: read.contains(&claim.repository), ..claim }).collect())
+}
+
+/// Has each claim keep what others were restored from, and those forget what is gone nonetheless.
+fn link(claims: &mut BTreeMap<String, Claim>) {
+    let borrowed = |claim: &Claim| {
+        let entry = claim.state.lineage.entries.iter().find(|entry| entry.owner.is_some())?;
+        Some((
+            claim.repository.clone(),
+            claim.has_line() && claim.object.is_some(),
+            entry.owner.clone()?,
+            entry.id().to_owned(),
+        ))
+    };
+    for (borrower, is_live, owner, id) in claims.values().filter_map(borrowed).collect::<Vec<_>>() {
+        let Some(owner) = claims.get_mut(&owner) else { continue };
+        let is_gone = owner.has_inherited() && !owner.state.is_unlisted && owner.state.lineage.find(&id).is_none();
+        owner.needed.extend(is_live.then_some(id));
+        if let Some(claim) = claims.get_mut(&borrower).filter(|_| is_gone) {
+            claim.state.lineage.remove(|entry| entry.owner.is_some());
+        }
+    }
+}
+
+/// The Pods of a namespace that have not ended, and may have a claim.
+pub fn pods_with_claims(snapshot: &Snapshot, namespace: &str) -> Vec<Arc<Object>> {
+    // Most Pods have no claim, and need not be decoded.
+    let may_mount = |pod: &&Arc<barque_store::Record>| {
+        std::str::from_utf8(pod.bytes())
+            .is_ok_and(|json| json.contains("\"claimName\"") || json.contains("\"ephemeral\""))
+    };
+    let pods = snapshot.list("pods", Some(namespace)).filter(may_mount).map(|pod| pod.object_once());
+    pods.filter(|pod| !matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed")).collect()
+}
+
+/// Its records, and the changes to them that several modules make.
+impl Claim {
+    /// Takes in what a master of 0.3.0 has recorded, before an upgrade or during it.
+    fn adopt_record(&mut self) {
+        let (listed, lineage) = (&self.record.backups, &mut self.state.lineage);
+        if lineage.own().take(MAX_BACKUPS).map(Entry::id).ne(listed.iter().map(|backup| backup.id.as_str())) {
+            lineage.adopt(listed, self.policy.min_percent);
+            lineage
+                .drop_missing(Location::FIRST, |id| listed.len() >= MAX_BACKUPS || listed.iter().any(|it| it.id == id));
+            lineage.serial += 1;
+        }
+    }
+
+    pub fn differs_from(&self, before: &Self) -> bool {
+        self.record != before.record || self.state != before.state
+    }
+
+    pub fn unchanged(&self, snapshot: &Snapshot) -> Vec<Precondition> {
+        vec![RECORDS.unchanged(snapshot, &self.repository), STATES.unchanged(snapshot, &self.repository)]
+    }
+
+    /// What stores it in the place of `before`.
+    pub fn writes(&self, before: &Self) -> Vec<Op> {
+        let (mut record, mut state) = (self.record.clone(), self.state.clone());
+        record.backups = state.lineage.own().take(MAX_BACKUPS).map(|entry| entry.backup.clone()).collect();
+        state.lineage.serial += u64::from(state.lineage != before.state.lineage);
+        vec![RECORDS.put(&self.repository, &record), STATES.put(&self.repository, &state)]
+    }
+
+    pub fn deletion(&self) -> Vec<Op> {
+        vec![RECORDS.delete(&self.repository), STATES.delete(&self.repository)]
+    }
+
+    /// See [`State::inherit`].
+    pub fn inherit(&mut self, epoch: u32, catalog: Option<Lineage>) {
+        self.state.inherit(epoch, catalog, self.object.as_ref().map(|object| object.uid()));
+        // What was being deleted is not this epoch's.
+        (self.record.is_deleting, self.state.deleting) = (false, None);
+    }
+
+    /// Ends a task that has given a backup.
+    pub fn finish_backup(&mut self) {
+        let record = &mut self.record;
+        (record.last, record.failures, record.failure, self.state.pruning) = (record.task.take(), 0, None, None);
+    }
+
+    /// It has been given the data of a backup.
+    pub fn go_back_to(&mut self, entry: Entry, unloaded: Option<Unloaded>) {
+        let uid = self.uid().unwrap_or_default().to_owned();
+        self.state.lineage.restored(&uid, entry, unloaded);
+        (self.state.discovered, self.state.is_unlisted, self.state.load) = (None, false, Load::default());
+        (self.record.unrestored, self.record.warning) = (None, None);
+    }
+
+    /// Somebody says that its present data is right.
+    pub fn accept(&mut self) {
+        self.state.is_due |= self.unloaded().is_some();
+        self.state.lineage.accept();
+        self.record.unrestored = None;
+    }
 }
 
 impl Claim {
@@ -97,29 +218,96 @@ impl Claim {
         Restore::of(self.volume.as_ref()?)
     }
 
+    pub fn has_finished(&self, restore: &str) -> bool {
+        self.record.restored.as_deref() == Some(restore)
+    }
+
+    fn repository_in_use(&self) -> Option<String> {
+        let restore = self.restore().filter(|it| it.phase != Phase::Failed && !it.repository.is_empty());
+        let loaded = self.state.load.task.as_ref().and(self.current());
+        restore.map(|it| it.repository).or_else(|| Some(loaded?.owner.as_ref().unwrap_or(&self.repository).clone()))
+    }
+
+    /// The cluster's.
+    pub fn epoch(&self) -> u32 {
+        self.history.epoch()
+    }
+
+    /// Where its backups go.
+    pub fn target(&self) -> Location {
+        self.state.lineage.target(self.epoch())
+    }
+
+    /// The epochs whose catalogs it has not taken in, the cluster's own first.
+    pub fn unread_epochs(&self) -> Vec<u32> {
+        self.history.epochs().filter(|epoch| Some(*epoch) > self.state.follows).collect()
+    }
+
+    /// False after a restore of the cluster, until the bucket has said what happened after the cluster's backup.
+    pub fn has_inherited(&self) -> bool {
+        self.history.epochs().nth(1) <= self.state.follows
+    }
+
+    /// Whether that is worth asking.
+    pub fn needs_lineage(&self) -> bool {
+        // Every volume of an absent node awaits its backup at first, also where there are none.
+        let is_restored =
+            self.restore().map_or(self.is_read, |it| it.phase != Phase::Awaiting && !it.repository.is_empty());
+        let has_records =
+            !self.state.lineage.entries.is_empty() || self.record.task.is_some() || self.record.last.is_some();
+        self.is_scheduled() || has_records || is_restored
+    }
+
+    pub fn is_published(&self) -> bool {
+        self.state.published >= self.state.lineage.serial
+    }
+
+    /// Whether the lineage's head is its own, and not that of an earlier claim with its name.
+    pub fn has_line(&self) -> bool {
+        self.uid().is_none_or(|uid| uid == self.state.lineage.claim_uid)
+    }
+
+    /// The backup that is restored unless another is named.
+    pub fn current(&self) -> Option<&Entry> {
+        self.state.lineage.current().filter(|_| self.has_line())
+    }
+
+    /// The last one that was taken of it, good or not.
     pub fn newest(&self) -> Option<&VolumeBackup> {
-        self.record.backups.iter().find(|backup| Some(backup.claim_uid.as_str()) == self.uid())
+        let taken = self.state.lineage.own().filter(|entry| entry.verdict != Verdict::Foreign);
+        taken.map(|entry| &entry.backup).find(|backup| Some(backup.claim_uid.as_str()) == self.uid())
     }
 
-    /// How many backups retention leaves; 0 for all. Nothing is removed by a rule that may be mistyped, before the
-    /// cluster has seen the repository, or while the data may be only in an earlier backup.
-    pub fn keep(&self) -> u64 {
+    pub fn unloaded(&self) -> Option<&Unloaded> {
+        self.state.lineage.unloaded.as_ref().filter(|_| self.object.is_some() && self.has_line())
+    }
+
+    /// The dump that a restore command may load.
+    pub fn loading(&self) -> Option<&str> {
+        self.unloaded().filter(|it| it.is_automatic && self.has_inherited()).map(|it| it.backup.as_str())
+    }
+
+    /// That of this epoch's repositories, and of an inherited one that it depends on.
+    pub fn damage(&self) -> impl Iterator<Item = &Damage> {
+        let matters = |at: Location| at.epoch == self.epoch() || self.current().is_some_and(|entry| entry.is_at(at));
+        self.state.lineage.damaged.iter().filter(move |damage| matters(damage.location))
+    }
+
+    /// Nothing is removed by a rule that may be mistyped, under a restore, or while the data may be only in an
+    /// earlier backup.
+    pub fn retention(&self) -> Retention {
         let is_in_doubt = self.record.unrestored.as_ref().is_some_and(|it| Some(it.claim_uid.as_str()) == self.uid());
-        if is_in_doubt || self.newest().is_none() || self.policy.problem.is_some() { 0 } else { self.policy.keep }
+        let is_held = is_in_doubt || self.is_read || self.policy.problem.is_some();
+        Retention { keep: self.policy.keep, keep_days: self.policy.keep_days, is_held, needed: self.needed.clone() }
     }
 
-    /// Its record after a backup, with what is surprising in the repository's list.
-    pub fn backed_up(&self, listed: Vec<barque_proto::v1::VolumeBackup>, warning: &str) -> Record {
-        let (before, mut record) = (&self.record, self.record.succeeded(listed, warning));
-        let created = self.volume.as_ref().map(|it| it.text(&["metadata", "creationTimestamp"]));
-        if let Some(created) = created.and_then(|it| it.parse::<Timestamp>().ok()).filter(|_| self.newest().is_none()) {
-            let previous = record.backups.iter().skip(1).find(|it| it.time < created.as_second());
-            record.unrestored = previous.filter(|it| !before.knows(it)).cloned();
-        }
-        if record.backups.len() == 1 && !before.backups.is_empty() && self.keep() != 1 {
-            record.warning = Some(format!("the bucket has lost its {} earlier backups", before.backups.len()));
-        }
-        record
+    /// Whether it is an empty claim that only keeps the services of a Compose project on one node.
+    pub fn is_anchor(&self) -> bool {
+        self.object.as_ref().is_some_and(|object| {
+            object.name().starts_with("pin-")
+                && object.annotation(BACKUP) == Some("false")
+                && object.text(&["spec", "resources", "requests", "storage"]) == "1Mi"
+        })
     }
 
     /// Those that deleted claims of its name have left. No retention removes them.
@@ -133,14 +321,18 @@ impl Claim {
         self.object.is_none()
             && record.backups.is_empty()
             && record.task.is_none()
-            && (record.failures > 0 || record.restored.is_some())
+            && (record.failures > 0
+                || record.restored.is_some()
+                || *record == Record::default()
+                || self.state.lineage.serial > 0)
+            && self.state.lineage.damaged.is_empty()
+            && !self.is_read
             && !record.is_deleting
     }
 
-    /// Whether a Pod may have written to it, and it is to stay.
+    /// Whether a Pod may have written to it. A claim or volume that somebody has deleted lasts as long as its Pods.
     pub fn holds_data(&self) -> bool {
-        let is_used = self.volume.as_ref().is_some_and(|it| it.annotation(UNUSED).is_none() && !it.is_terminating());
-        is_used && self.object.as_ref().is_some_and(|object| !object.is_terminating())
+        self.volume.as_ref().is_some_and(|volume| volume.annotation(UNUSED).is_none()) && !self.is_leaving
     }
 
     pub fn is_scheduled(&self) -> bool {
@@ -150,23 +342,21 @@ impl Claim {
     /// Whether its data is on the way somewhere. A backup waits for that.
     pub fn is_in_transit(&self) -> bool {
         self.volume.as_ref().is_some_and(|volume| volume.annotation(volume_move::MOVE).is_some())
-            || self.restore().is_some_and(|restore| restore.phase != volume_restore::Phase::Failed)
+            || self.restore().is_some_and(|restore| restore.phase != Phase::Failed)
     }
 
-    /// Its Pods that have a node and have not ended.
+    pub fn is_used_by(&self, pod: &Object) -> bool {
+        self.object.as_ref().is_some_and(|claim| mounts(pod, claim))
+    }
+
+    /// Its Pods that have not ended.
+    pub fn users(&self, snapshot: &Snapshot) -> Vec<Arc<Object>> {
+        pods_with_claims(snapshot, self.namespace()).into_iter().filter(|pod| self.is_used_by(pod)).collect()
+    }
+
+    /// Those of them that have a node.
     pub fn pods(&self, snapshot: &Snapshot) -> Vec<Arc<Object>> {
-        let Some(claim) = &self.object else { return Vec::new() };
-        // Most Pods have no claim, and need not be decoded.
-        let may_mount = |pod: &&Arc<barque_store::Record>| {
-            std::str::from_utf8(pod.bytes())
-                .is_ok_and(|json| json.contains("\"claimName\"") || json.contains("\"ephemeral\""))
-        };
-        let pods = snapshot.list("pods", Some(claim.namespace())).filter(may_mount).map(|pod| pod.object_once());
-        let is_live = |pod: &Object| {
-            !pod.text(&["spec", "nodeName"]).is_empty()
-                && !matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed")
-        };
-        pods.filter(|pod| mounts(pod, claim) && is_live(pod)).collect()
+        self.users(snapshot).into_iter().filter(|pod| !pod.text(&["spec", "nodeName"]).is_empty()).collect()
     }
 
     /// The node that runs it. No other gets its repository's password.
@@ -195,4 +385,15 @@ pub fn check_node(snapshot: &Snapshot, name: &str) -> Result<(), Unavailable> {
         }
         Some(_) => Ok(()),
     }
+}
+
+/// Whether a node's agent is newer than 0.3.0.
+pub fn has_jobs(snapshot: &Snapshot, name: &str) -> bool {
+    snapshot.find("nodes", "", name).is_some_and(|node| node.object_once().label(volume_dumps::NODE_LABEL).is_some())
+}
+
+/// Whether a node can be given a job that only those know.
+pub fn check_jobs(snapshot: &Snapshot, name: &str) -> Result<(), Unavailable> {
+    check_node(snapshot, name)?;
+    if has_jobs(snapshot, name) { Ok(()) } else { Err(Unavailable::TooOld(name.to_owned())) }
 }

@@ -1,18 +1,24 @@
 //! What is wrong with the claims' backups, for `barque cluster status` and all that shows its findings. Pure.
 
 use barque_admin::findings::{Area, Finding};
-use barque_admin::volume_backups::ClaimBackups;
+use barque_admin::volume_backups::{age, size};
 use barque_api::node_volumes;
 use barque_api::volume_restore::{Phase, Restore};
 use barque_config::VolumeBackupsConfig;
 use barque_store::Snapshot;
 
 use crate::claims::{self, Claim};
-use crate::schedule;
+use crate::lineage::Entry;
+use crate::placement::{WAIT_MINUTES, WAITING};
+use crate::record::message;
+use crate::restores::NO_ROOM;
+use crate::{loads, schedule, uncovered};
 
 /// A backup is old after so many periods, and this many seconds more, which it may take itself.
 const PERIODS: u64 = 2;
 const GRACE_SECONDS: u64 = 5 * 60;
+/// A verification may take so long.
+const VERIFY_GRACE_SECONDS: u64 = 12 * 60 * 60;
 /// Claims that get a finding each.
 const MAX_FINDINGS: usize = 10;
 
@@ -24,6 +30,17 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
         (Phase::Failed, _) => {
             ("has failed, and its data is unchanged".to_owned(), format!("restore it again, or run {cancel}"))
         }
+        (Phase::Awaiting, Some(why)) if why.starts_with(WAITING) => (
+            "has not begun".to_owned(),
+            format!(
+                "join that machine. If none joins for {WAIT_MINUTES} minutes, the volume goes to a present node; \
+                 `barque volume abandon --node {node} --restore` does that now"
+            ),
+        ),
+        (Phase::Filling, Some(why)) if why.contains(NO_ROOM) => (
+            "fails, and its Pods wait".to_owned(),
+            format!("make room on {node}, or run `kubectl cordon {node}` to restore it on another node"),
+        ),
         (Phase::Awaiting, Some(_)) => (
             "has not begun".to_owned(),
             format!(
@@ -51,21 +68,125 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
     (format!("its restore {state}{why}"), remedy)
 }
 
-/// What is wrong with a claim, and the remedy.
-fn problem(claim: &Claim, now: i64) -> Option<(String, String)> {
-    let (record, name, namespace) = (&claim.record, claim.name(), claim.namespace());
-    if let Some(restore) = claim.restore() {
-        return Some(of_restore(claim, &restore));
-    }
-    if record.is_deleting {
-        return Some((
-            "its backups are half deleted".to_owned(),
-            format!("run `barque volume forget {name} -n {namespace} --yes` again"),
+/// A subcommand of `barque volume` for the claim.
+fn command(claim: &Claim, verb: &str, flags: &str) -> String {
+    format!("`barque volume {verb} {} -n {}{flags}`", claim.name(), claim.namespace())
+}
+
+fn of_dump(snapshot: &Snapshot, claim: &Claim) -> Option<(String, String)> {
+    let (unloaded, load) = (claim.unloaded()?, &claim.state.load);
+    let (id, accept) = (&unloaded.backup, command(claim, "accept", ""));
+    let is_used = !claim.users(snapshot).is_empty();
+    Some(match &load.failure {
+        Some((_, why)) if claim.loading().is_some() => (
+            format!("its dump {id} fails to load, and its Pod is not ready: {why}"),
+            format!("correct the Pod's restore command, or restore another backup. To go on without it, run {accept}"),
+        ),
+        _ if load.task.is_some() => (format!("its dump {id} is being loaded"), "wait for it".to_owned()),
+        _ if loads::is_pending(snapshot, claim) || (unloaded.is_automatic && !unloaded.is_in_volume && !is_used) => (
+            format!("its dump {id} waits for a Pod to load it"),
+            "start its Pod, or see why that does not run".to_owned(),
+        ),
+        // Only a backup notices that the file is gone.
+        _ if unloaded.is_in_volume && !(is_used && claim.is_scheduled()) => return None,
+        _ if unloaded.is_in_volume => {
+            let file = claim.state.lineage.find(id).and_then(|entry| entry.file.clone());
+            let file = file.unwrap_or_else(|| format!("of backup {id}"));
+            (
+                format!("the restored file {file} may not have been loaded, so old backups are kept"),
+                format!("load it, delete it, and run {}", command(claim, "backup", "")),
+            )
+        }
+        _ => (
+            format!("its dump {id} may not have been loaded, so no later backup replaces it"),
+            format!(
+                "give its Pod a barque.dev/restore-command and run {}; if the data is there, run {accept}",
+                command(claim, "restore", " --yes")
+            ),
+        ),
+    })
+}
+
+/// What holds retention, or makes backups unusable, until somebody acts.
+fn of_lineage(claim: &Claim) -> Vec<(String, String)> {
+    let (lineage, accept, mut found) = (&claim.state.lineage, command(claim, "accept", ""), Vec::new());
+    if let Some((shrunk, before)) = lineage.collapse().filter(|_| claim.has_line()) {
+        let of = |entry: &Entry| entry.backup.bytes.map_or_else(|| "more".to_owned(), size);
+        let had = before.map(|good| format!(", where {} has {}", good.id(), of(good))).unwrap_or_default();
+        let flags = before.map(|good| format!(" --backup {}", good.id())).unwrap_or_default();
+        found.push((
+            format!("its backup {} has shrunk to {}{had}, so no backup is removed", shrunk.id(), of(shrunk)),
+            format!(
+                "check the data and any backup command. If data is lost, run {}; if all is right, {accept}",
+                command(claim, "restore", &flags)
+            ),
         ));
     }
-    if !claim.is_scheduled() {
-        return None;
+    if let Some(damage) = claim.damage().filter(|damage| !damage.is_accepted).last() {
+        let count = lineage.own().filter(|entry| entry.location == damage.location).count();
+        let remedy = if claim.current().is_none_or(|entry| lineage.damage_of(entry).is_some()) {
+            format!("run {}, which takes a full backup into a new repository", command(claim, "backup", ""))
+        } else {
+            format!(
+                "its current backup is in a new repository. Put the object back and run {}, keep the damaged backups \
+                 with {accept}, or delete them with {}",
+                command(claim, "verify", ""),
+                command(claim, "forget", " --damaged")
+            )
+        };
+        let folder = damage.location.folder(&claim.repository);
+        found.push((
+            format!("its repository {folder} is damaged, so {count} of its backups may not restore: {}", damage.why),
+            remedy,
+        ));
     }
+    if lineage.lost > 0 {
+        let remedy = format!("check the bucket's lifecycle rules and who else writes to it, and run {accept}");
+        found.push((format!("the bucket has lost its {} earlier backups", lineage.lost), remedy));
+    }
+    if lineage.has_foreign {
+        let problem = "another cluster has written to its repository, so no backup is removed";
+        found.push((problem.to_owned(), format!("stop that copy of the cluster, and run {accept}")));
+    }
+    found
+}
+
+fn of_verification(claim: &Claim, now: i64) -> Option<(String, String)> {
+    let (state, verify) = (&claim.state.verification, command(claim, "verify", ""));
+    if let Some(why) = &state.failure {
+        return Some((
+            format!("its backups could not be verified: {why}"),
+            format!("remove the cause, and run {verify}"),
+        ));
+    }
+    // One that is due begins at once, unless its node cannot run it.
+    let since = state.attempted.or(claim.state.lineage.own().last().map(|entry| entry.backup.time))?;
+    let period = Some(claim.policy.verify_minutes * 60).filter(|period| *period > 0 && claim.record.task.is_none())?;
+    let is_late = now.abs_diff(since) > PERIODS * period + VERIFY_GRACE_SECONDS;
+    is_late.then(|| (format!("its backups have not been verified for {}", age(since, now)), format!("run {verify}")))
+}
+
+/// What is wrong with a claim, and the remedies.
+pub(crate) fn problems(snapshot: &Snapshot, claim: &Claim, now: i64) -> Vec<(String, String)> {
+    let mut found: Vec<_> = claim.restore().map(|restore| of_restore(claim, &restore)).into_iter().collect();
+    if claim.record.is_deleting {
+        let only = claim.state.deleting.as_ref().map(|only| format!(" --{only}")).unwrap_or_default();
+        let again = format!("run {} again", command(claim, "forget", &format!("{only} --yes")));
+        return vec![("its backups are half deleted".to_owned(), again)];
+    }
+    if claim.restore().is_some_and(|restore| restore.phase != Phase::Failed) {
+        return found;
+    }
+    found.extend(of_dump(snapshot, claim));
+    if claim.is_scheduled() && !loads::is_pending(snapshot, claim) {
+        found.extend(of_schedule(claim, now).or_else(|| of_verification(claim, now)));
+        found.extend(of_lineage(claim));
+    }
+    found
+}
+
+fn of_schedule(claim: &Claim, now: i64) -> Option<(String, String)> {
+    let (record, name, namespace) = (&claim.record, claim.name(), claim.namespace());
     if let Some(backup) = &record.unrestored {
         let command = format!("barque volume restore {name} -n {namespace}");
         return Some((
@@ -88,22 +209,31 @@ fn problem(claim: &Claim, now: i64) -> Option<(String, String)> {
         Some((format!("{state}; {} is taking one", task.node), "wait for it".to_owned()))
     } else if is_stale {
         Some((state, format!("run `barque volume backup {name} -n {namespace}`")))
+    } else if let Some(why) = &claim.state.catalog_failure {
+        Some((
+            format!("its catalog in the bucket is out of date, so a restored cluster would miss backups: {why}"),
+            again,
+        ))
     } else {
-        record.warning.clone().map(|why| (why, again))
+        // The node's warning about a dump would repeat that finding.
+        record.warning.clone().filter(|_| claim.unloaded().is_none()).map(|why| (why, again))
     }
 }
 
-/// A claim as the routes show it.
-pub(crate) fn view(claim: &Claim, now: i64) -> ClaimBackups {
-    let (record, mut view) = (&claim.record, ClaimBackups::default());
-    (view.namespace, view.claim) = (claim.namespace().to_owned(), claim.name().to_owned());
-    (view.claim_uid, view.repository) = (claim.uid().map(str::to_owned), claim.repository.clone());
-    view.every_minutes = claim.is_scheduled().then_some(claim.policy.every_minutes);
-    (view.backups, view.running_on) = (record.backups.clone(), record.task.as_ref().map(|task| task.node.clone()));
-    (view.requested, view.served, view.failure) = (record.requested, record.served(), record.failure.clone());
-    view.restored.clone_from(&record.restored);
-    (view.problem, view.restore) = (problem(claim, now).map(|(problem, _)| problem), claim.restore());
-    view
+/// The end of the summary.
+fn verified(claims: &[Claim], now: i64) -> String {
+    let backed_up = || claims.iter().filter(|claim| claim.is_scheduled() && claim.newest().is_some());
+    let never = || backed_up().filter(|claim| claim.state.verification.verified.is_none());
+    let oldest = backed_up().filter_map(|claim| claim.state.verification.verified).min();
+    let mut text =
+        oldest.map(|time| format!("; the oldest verification is {} old", age(time, now))).unwrap_or_default();
+    if never().next().is_some() {
+        text.push_str(&format!("; {} not verified yet", never().count()));
+    }
+    if never().any(|claim| claim.policy.verify_minutes == 0) {
+        text.push_str(" (see backup.volumes.verifyEveryMinutes)");
+    }
+    text
 }
 
 /// A summary, and the findings. There is no summary if claims hold data and the cluster backs none up.
@@ -113,18 +243,31 @@ pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> 
         Ok(all) => all,
         Err(error) => return (None, vec![finding(error.to_string(), "upgrade this master".to_owned())]),
     };
-    let of_claim = |claim: &Claim| {
-        let (problem, remedy) = problem(claim, now)?;
-        Some(finding(format!("claim {}/{}: {problem}", claim.namespace(), claim.name()), remedy))
+    let of_claim = |claim: &Claim| -> Vec<Finding> {
+        let named =
+            |(problem, remedy)| finding(format!("claim {}/{}: {problem}", claim.namespace(), claim.name()), remedy);
+        problems(snapshot, claim, now).into_iter().map(named).collect()
     };
-    let mut found: Vec<Finding> = all.iter().filter_map(of_claim).collect();
-    if found.len() > MAX_FINDINGS {
-        let more = format!("{} more claims have problems with their backups", found.len() - MAX_FINDINGS);
-        found.truncate(MAX_FINDINGS);
+    let mut troubled = all.iter().map(of_claim).filter(|found| !found.is_empty());
+    let mut found: Vec<Finding> = troubled.by_ref().take(MAX_FINDINGS).flatten().collect();
+    if let more @ 1.. = troubled.count() {
+        let more = format!("{more} more claims have problems with their backups");
         found.push(finding(more, "see `barque volume backups --all-namespaces`".to_owned()));
     }
+    for (namespace, places) in config.enabled.then(|| uncovered::all(snapshot)).into_iter().flatten().take(MAX_FINDINGS)
+    {
+        let places = message(&Vec::from_iter(places).join(", "));
+        let opt_out = format!("`kubectl annotate namespace {namespace} {}=PLACE,...`", uncovered::IGNORE);
+        found.push(finding(
+            format!(
+                "namespace {namespace}: Pods write to places that are no claims, and so are in no backup: {places}"
+            ),
+            format!("keep that data in claims, or opt out with {opt_out}"),
+        ));
+    }
     let count = |is_counted: &dyn Fn(&Claim) -> bool| all.iter().filter(|it| it.holds_data() && is_counted(it)).count();
-    let backed_up = count(&|it| it.is_scheduled() && it.newest().is_some());
+    let is_sound = |claim: &Claim| claim.current().is_some_and(|entry| claim.state.lineage.damage_of(entry).is_none());
+    let backed_up = count(&|it| it.is_scheduled() && is_sound(it));
     let live = count(&|it| it.is_scheduled() && it.newest().is_some_and(|backup| backup.consistency == "live"));
     let summary = match count(&|_| true) {
         0 => Some("no claim holds data".to_owned()),
@@ -132,5 +275,5 @@ pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> 
         total if live == 0 => Some(format!("{backed_up} of {total} claims are backed up")),
         total => Some(format!("{backed_up} of {total} claims are backed up, {live} as a plain copy while in use")),
     };
-    (summary, found)
+    (summary.map(|summary| summary + &verified(&all, now)), found)
 }

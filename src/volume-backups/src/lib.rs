@@ -1,19 +1,31 @@
 //! The masters' part in the backups of volumes: the leader's schedule, restores, the routes and the findings.
-//! Nodes do the work with restic. docs/rfd/0020-volume-backups.md has the design.
+//! Nodes do the work with restic. RFDs 0020 and 0022 in docs/rfd have the design.
 
+mod catalog;
 mod claims;
 mod controller;
+mod deletion;
 mod findings;
+mod jobs;
+mod lineage;
+mod loads;
+mod placement;
+mod plan;
 mod policy;
 mod record;
 #[cfg(test)]
 mod release_tests;
+mod reports;
 mod repositories;
 mod restores;
 mod routes;
 mod schedule;
+mod state;
 #[cfg(test)]
 mod tests;
+mod uncovered;
+mod verification;
+mod view;
 
 use std::sync::Arc;
 
@@ -25,6 +37,7 @@ use barque_runtime::Duty;
 use parking_lot::Mutex;
 
 pub use crate::findings::findings;
+pub use crate::plan::{PlanRequest, RestorePlan};
 
 /// What a master needs for them.
 pub struct VolumeBackups {
@@ -55,6 +68,9 @@ impl VolumeBackups {
         router.route(self, Self::restore);
         router.route(self, Self::cancel_restore);
         router.route(self, Self::delete);
+        router.route(self, Self::delete_some);
+        router.route(self, Self::accept);
+        router.route(self, Self::verify);
     }
 }
 

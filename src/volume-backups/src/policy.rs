@@ -4,11 +4,16 @@
 use barque_api::Object;
 use barque_api::cron::go_duration;
 use barque_api::volume_restore::BACKUP;
+use barque_backup::History;
 use barque_config::VolumeBackupsConfig;
 
 const EVERY: &str = "barque.dev/backup-every";
 const KEEP: &str = "barque.dev/backup-keep";
 const KEEP_DAYS: &str = "barque.dev/backup-keep-days";
+const MIN_PERCENT: &str = "barque.dev/backup-min-percent";
+const VERIFY_EVERY: &str = "barque.dev/backup-verify-every";
+const DEFAULT_MIN_PERCENT: u64 = 50;
+const DEFAULT_VERIFY_MINUTES: u64 = 24 * 60;
 const NANOS_PER_MINUTE: i128 = 60_000_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,18 +22,26 @@ pub struct Policy {
     pub every_minutes: u64,
     pub keep: u64,
     pub keep_days: u64,
+    /// A backup with less of the last good one's size has collapsed.
+    pub min_percent: u64,
+    /// 0 is never.
+    pub verify_minutes: u64,
     /// An annotation that is not valid. Backups go on without it, and none is removed.
     pub problem: Option<String>,
 }
 
 impl Policy {
-    pub fn of(config: &VolumeBackupsConfig, objects: [Option<&Object>; 2]) -> Self {
+    pub fn of(config: &VolumeBackupsConfig, history: &History, objects: [Option<&Object>; 2]) -> Self {
         let [namespace, claim] = objects;
+        // Downloads cost money, so a running cluster does not begin them unasked.
+        let verify_minutes = if history.has_early_backups { 0 } else { DEFAULT_VERIFY_MINUTES };
         let mut policy = Self {
             is_wanted: true,
             every_minutes: config.every_minutes,
             keep: config.keep,
             keep_days: config.keep_days,
+            min_percent: DEFAULT_MIN_PERCENT,
+            verify_minutes: config.verify_every_minutes.unwrap_or(verify_minutes),
             problem: None,
         };
         namespace.inspect(|namespace| policy.read(namespace, "its namespace's"));
@@ -62,6 +75,10 @@ impl Policy {
         self.keep =
             value(KEEP, "a number from 1 to 100", &|text| count(text).filter(|it| *it > 0)).unwrap_or(self.keep);
         self.keep_days = value(KEEP_DAYS, "a number from 0 to 100", &count).unwrap_or(self.keep_days);
+        self.min_percent = value(MIN_PERCENT, "a number from 0 to 100", &count).unwrap_or(self.min_percent);
+        let or_never = |text: &str| if text == "0" { Some(0) } else { minutes(text) };
+        self.verify_minutes =
+            value(VERIFY_EVERY, "whole minutes or hours, such as 24h, or 0", &or_never).unwrap_or(self.verify_minutes);
         self.problem = problem.or(self.problem.take());
     }
 }

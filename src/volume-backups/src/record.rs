@@ -1,4 +1,4 @@
-//! What the cluster remembers of a repository. The bucket has the truth, and each backup brings its list.
+//! What the cluster remembers of a repository, as masters of 0.3.0 read and write it too.
 
 use barque_admin::volume_backups::VolumeBackup;
 use barque_store::tables::{Table, registry};
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 
 /// By the repository's name.
 pub const RECORDS: Table<Record> = Table::new(registry::VOLUME_BACKUPS);
-/// Older ones are listed by restic alone.
+/// The most that a record lists.
 pub const MAX_BACKUPS: usize = 300;
 const MAX_MESSAGE_CHARS: usize = 600;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Record {
-    /// The newest first.
+    /// The newest first. It repeats the lineage, which takes in what such a master adds here.
     pub backups: Vec<VolumeBackup>,
     pub task: Option<Task>,
     /// The last one that has ended.
@@ -59,32 +59,5 @@ impl Record {
     pub fn failed(&self, why: &str) -> Self {
         let (last, failures) = (self.task.clone(), self.failures.saturating_add(1));
         Self { task: None, last, failures, failure: Some(message(why)), ..self.clone() }
-    }
-
-    /// The list lacks the restored backup if that is newer than the cluster's own.
-    pub fn after_restore(&self, id: &str, of_repository: Vec<barque_proto::v1::VolumeBackup>) -> Self {
-        let mut backups = self.succeeded(of_repository, "").backups;
-        backups.retain(|backup| !self.knows(backup));
-        backups.extend(self.backups.iter().cloned());
-        Self { backups, restored: Some(id.to_owned()), unrestored: None, ..self.clone() }
-    }
-
-    pub fn knows(&self, backup: &VolumeBackup) -> bool {
-        self.backups.iter().any(|known| known.id == backup.id)
-    }
-
-    pub fn succeeded(&self, listed: Vec<barque_proto::v1::VolumeBackup>, warning: &str) -> Self {
-        let convert = |listed: barque_proto::v1::VolumeBackup| {
-            let mut backup = VolumeBackup::default();
-            let short = |text: &str| text.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(40).collect();
-            backup.bytes = listed.bytes.or_else(|| self.backups.iter().find(|known| known.id == listed.id)?.bytes);
-            (backup.id, backup.claim_uid, backup.consistency) =
-                (short(&listed.id), short(&listed.claim_uid), short(&listed.consistency));
-            backup.time = listed.time;
-            backup
-        };
-        let backups = listed.into_iter().take(MAX_BACKUPS).map(convert).collect();
-        let warning = (!warning.is_empty()).then(|| message(warning));
-        Self { backups, task: None, last: self.task.clone(), failures: 0, failure: None, warning, ..self.clone() }
     }
 }

@@ -5,10 +5,12 @@ use std::fs;
 use barque_api::Object;
 use barque_api::volume_restore::{Phase, RESTORE, Restore};
 use barque_backup::RecoveryKey;
+use barque_config::VolumeBackupsConfig;
 use barque_store::{Draft, Op, Snapshot};
 use serde_json::{Value, json};
 
 use crate::record::{RECORDS, Record};
+use crate::{claims, view};
 
 /// Whether `now` has all that `then` has, with arrays of the same length.
 fn includes(now: &Value, then: &Value) -> bool {
@@ -28,6 +30,13 @@ fn decode(stored: &Value) -> (String, Record) {
     snapshot.stage(&Op::Put(RECORDS.key(object.name()), Draft::encode(&object)));
     let record = RECORDS.get(&snapshot, object.name()).unwrap().unwrap();
     assert!(includes(&json!(record), &stored["value"]), "{record:?}, was {stored}");
+    let claim = claims::all(&snapshot, &VolumeBackupsConfig::default()).unwrap().remove(0);
+    let listed = view::claim(&snapshot, &claim, 0);
+    assert!(includes(&json!(listed.backups), &stored["value"]["backups"]), "{listed:?}, was {stored}");
+    assert_eq!(listed.current(), listed.backups.first());
+    assert!(listed.backups.iter().all(|backup| backup.lineage.as_ref().unwrap().folder == object.name()));
+    claim.writes(&claim).iter().for_each(|op| snapshot.stage(op));
+    assert_eq!(RECORDS.get(&snapshot, object.name()).unwrap().unwrap(), record, "its release still reads the same");
     (object.name().to_owned(), record)
 }
 

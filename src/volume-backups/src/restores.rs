@@ -1,5 +1,6 @@
 //! The next step of a restore; see [`barque_api::volume_restore`]. Pure.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use barque_api::Object;
@@ -9,11 +10,17 @@ use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupTaskState, Presence};
 use barque_store::Snapshot;
 
-use crate::claims::{Claim, check_node};
+use crate::claims::{Claim, check_node, has_jobs, pods_with_claims};
+use crate::lineage::Entry;
+use crate::loads;
+use crate::placement::Decision;
 use crate::record::message;
+use crate::state::Prepared;
 
 /// How an agent says that the repository is missing, or has nothing of the claim.
 const NO_BACKUP: &str = "the bucket has no backup of this claim";
+/// And that its disk is too small.
+pub const NO_ROOM: &str = "there is no room for the copy";
 
 /// The volume with another state of its restore, or with none.
 pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
@@ -42,29 +49,64 @@ pub fn against_refilling(others: &[(String, Option<Presence>)]) -> Option<String
     copy.or_else(|| with(None).map(|node| format!("node {node} has not said whether it has a newer copy")))
 }
 
+fn is_cordoned(snapshot: &Snapshot, node: &str) -> bool {
+    snapshot
+        .find("nodes", "", node)
+        .is_some_and(|it| it.object_once().get(&["spec", "unschedulable"]) == Some(&true.into()))
+}
+
+/// Where a volume without a node may go, the best first. Claims that Pods link must end up together, though the
+/// scheduler may have put those Pods apart.
+fn candidates(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Vec<String> {
+    let mut pods = pods_with_claims(snapshot, claim.namespace());
+    pods.retain(|pod| !pod.is_terminating());
+    let is_local =
+        |it: &&Claim| it.volume.as_ref().is_some_and(|volume| volume.annotation(node_volumes::NODE).is_some());
+    let mut others: Vec<&Claim> =
+        claims.iter().filter(|it| it.namespace() == claim.namespace()).filter(is_local).collect();
+    let (mut open, mut of_volumes, mut of_pods) = (vec![claim], BTreeSet::new(), BTreeSet::new());
+    while let Some(linked) = open.pop() {
+        of_volumes.extend(linked.volume.as_ref().and_then(|volume| node_volumes::node(volume)).map(str::to_owned));
+        for pod in pods.extract_if(.., |pod| linked.is_used_by(pod)) {
+            of_pods.insert(pod.text(&["spec", "nodeName"]).to_owned());
+            open.extend(others.extract_if(.., |other| other.is_used_by(&pod)));
+        }
+    }
+    of_volumes.into_iter().chain(of_pods).filter(|node| !is_cordoned(snapshot, node)).collect()
+}
+
 /// The volume after a step that needs no task. `presence` is what its node has of it, if that is known, and
-/// `obstacle` the result of [`against_refilling`].
+/// `decision` says where it goes if that node is gone.
 pub fn advanced(
     snapshot: &Snapshot,
+    claims: &[Claim],
     claim: &Claim,
     presence: Option<Presence>,
-    obstacle: Option<String>,
+    decision: Decision,
 ) -> Option<Object> {
     let (volume, restore) = (claim.volume.as_ref()?, claim.restore()?);
+    let placed = |name: &String| {
+        let node = check_node(snapshot, name).ok().and(snapshot.find("nodes", "", name))?.object_once();
+        Some(restore.placed_on(volume, &node, node.annotation(DIRECTORY)?))
+    };
+    let has_source = claim.state.placement.is_some() || claim.is_scheduled() || claim.newest().is_some();
     match restore.phase {
-        Phase::Awaiting if !claim.is_scheduled() && claim.newest().is_none() => Some(with(volume, None)),
-        Phase::Awaiting if is_node_gone(snapshot, volume, presence) => {
-            let mut next = restore.at(if obstacle.is_some() { Phase::Awaiting } else { Phase::Unplaced });
-            next.error = obstacle;
-            (next != restore).then(|| next.applied_to(volume))
-        }
+        Phase::Awaiting if !has_source => Some(with(volume, None)),
+        Phase::Awaiting if is_node_gone(snapshot, volume, presence) => match decision {
+            Decision::Node(name) => placed(&name),
+            Decision::Scheduler => Some(restore.at(Phase::Unplaced).applied_to(volume)),
+            Decision::Wait(why) => {
+                let mut next = restore.clone();
+                next.error = Some(why);
+                (next != restore).then(|| next.applied_to(volume))
+            }
+        },
         // If the directory is lost, its disk may only be unmounted.
         Phase::Awaiting => presence.filter(|it| *it != Presence::Lost).map(|_| with(volume, None)),
-        Phase::Unplaced => claim.pods(snapshot).iter().filter(|pod| !pod.is_terminating()).find_map(|pod| {
-            let name = pod.text(&["spec", "nodeName"]);
-            let node = check_node(snapshot, name).ok().and(snapshot.find("nodes", "", name))?.object_once();
-            Some(restore.placed_on(volume, &node, node.annotation(DIRECTORY)?))
-        }),
+        Phase::Unplaced => candidates(snapshot, claims, claim).iter().find_map(placed),
+        Phase::Filling if restore.error.as_ref().is_some_and(|why| why.contains(NO_ROOM)) => {
+            is_cordoned(snapshot, node_volumes::node(volume)?).then(|| restore.at(Phase::Unplaced).applied_to(volume))
+        }
         _ => None,
     }
 }
@@ -72,14 +114,83 @@ pub fn advanced(
 /// The Pods that are in a restore's way, and whose controllers make new ones.
 pub fn pods_to_delete(snapshot: &Snapshot, claim: &Claim) -> Vec<Arc<Object>> {
     let Some((volume, restore)) = claim.volume.as_ref().zip(claim.restore()) else { return Vec::new() };
-    let mut pods =
-        if matches!(restore.phase, Phase::Switching | Phase::Filling) { claim.pods(snapshot) } else { Vec::new() };
-    // Two Pods of a volume without a node may have been scheduled apart.
-    let is_in_the_way = |pod: &Object| {
-        restore.phase == Phase::Switching || node_volumes::node(volume) != Some(pod.text(&["spec", "nodeName"]))
+    let mut pods = if restore.phase.holds_pods() { claim.pods(snapshot) } else { Vec::new() };
+    let is_in_the_way = |node: &str| match restore.phase {
+        Phase::Unplaced => is_cordoned(snapshot, node),
+        // Two Pods of a volume without a node may have been scheduled apart.
+        Phase::Filling => node_volumes::node(volume) != Some(node),
+        _ => true,
     };
-    pods.retain(|pod| is_in_the_way(pod) && pod.controller().is_some() && !pod.is_terminating());
+    pods.retain(|pod| {
+        is_in_the_way(pod.text(&["spec", "nodeName"])) && pod.controller().is_some() && !pod.is_terminating()
+    });
     pods
+}
+
+fn key(restore: &Restore) -> String {
+    format!("{} {}", restore.id, restore.of_claim.as_deref().unwrap_or_default())
+}
+
+/// What has been settled for this restore.
+pub fn prepared<'a>(claim: &'a Claim, restore: &Restore) -> Option<&'a Prepared> {
+    claim
+        .state
+        .prepared
+        .as_ref()
+        .filter(|prepared| prepared.key == key(restore) && (claim.has_inherited() || restore.repository.is_empty()))
+}
+
+/// The id of the backup that it takes, if that is known.
+pub fn backup_of(claim: &Claim, restore: &Restore) -> Option<String> {
+    let entry = prepared(claim, restore).and_then(|prepared| prepared.entry.as_ref());
+    entry.map(|entry| entry.id().to_owned()).or_else(|| restore.backup.clone())
+}
+
+/// A claim whose catalog has to be read before the backup can be found.
+pub fn awaited<'a>(claims: &'a [Claim], claim: &Claim, restore: &Restore) -> Option<&'a Claim> {
+    let is_involved = |it: &&Claim| [&claim.repository, &restore.repository].contains(&&it.repository);
+    claims.iter().filter(is_involved).find(|it| !it.has_inherited() && !restore.repository.is_empty())
+}
+
+/// A backup of `source` as `claim` refers to it.
+pub fn lent(source: &Claim, entry: &Entry, claim: &Claim) -> Entry {
+    let owner = entry.owner.as_ref().unwrap_or(&source.repository);
+    Entry { owner: Some(owner.clone()).filter(|owner| *owner != claim.repository), ..entry.clone() }
+}
+
+/// The backup that a restore means, if the cluster knows it.
+pub fn resolve(claims: &[Claim], claim: &Claim, restore: &Restore) -> Option<Entry> {
+    if restore.of_claim.is_some() && (claim.state.is_unlisted || claim.current().is_some()) {
+        return claim.current().filter(|_| !claim.state.is_unlisted).cloned();
+    }
+    let source = claims.iter().find(|it| it.repository == restore.repository)?;
+    let is_own_line = restore.of_claim.is_some() && source.repository == claim.repository;
+    let entry = match &restore.backup {
+        Some(id) => source.state.lineage.find(id),
+        None => source.state.lineage.current().filter(|_| !source.state.is_unlisted && !is_own_line),
+    };
+    entry.map(|entry| lent(source, entry, claim))
+}
+
+/// Settles what the claim's restore takes, once it has a node.
+pub fn prepare(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Option<Prepared> {
+    let restore =
+        claim.restore().filter(|it| matches!(it.phase, Phase::Copying | Phase::Switching | Phase::Filling))?;
+    if prepared(claim, &restore).is_some() || awaited(claims, claim, &restore).is_some() {
+        return prepared(claim, &restore).cloned();
+    }
+    let (entry, node) = (resolve(claims, claim, &restore), node_volumes::node(claim.volume.as_ref()?)?);
+    // A database may refuse a directory that is not empty, and its command gets the dump from the bucket.
+    let will_load = if claim.users(snapshot).is_empty() {
+        claim.has_line() && claim.state.lineage.own().find(|it| it.is_dump()).is_some_and(|it| it.is_loadable)
+    } else {
+        !loads::loaders(snapshot, claim).is_empty()
+    };
+    let leaves_empty = match &entry {
+        Some(entry) => entry.is_dump() && will_load && has_jobs(snapshot, node) && restore.phase != Phase::Switching,
+        None => restore.repository.is_empty(),
+    };
+    Some(Prepared { key: key(&restore), entry, leaves_empty })
 }
 
 /// What follows from a node's report, or from the reason why there is none. `None` is the end.
@@ -100,8 +211,8 @@ pub fn after(restore: &Restore, report: Result<&BackupTaskState, &str>) -> Optio
     Some(next)
 }
 
-/// The repository and the backup's id, which is empty for the newest. With `of_claim` that is the claim's own newest,
-/// and what the restore names is only the fallback.
+/// For a backup that the cluster does not know: the repository and the id, which is empty for the newest. With
+/// `of_claim` that is the claim's own newest, and what the restore names is only the fallback.
 pub fn source<'a>(claim: &'a Claim, restore: &'a Restore) -> (&'a str, &'a str) {
     match restore.of_claim {
         Some(_) => (&claim.repository, ""),

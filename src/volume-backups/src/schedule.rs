@@ -1,4 +1,4 @@
-//! Which backups begin, and which are given up. Pure.
+//! Which tasks begin, and which are given up. Pure.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,9 @@ use barque_api::node_volumes;
 use barque_store::Snapshot;
 use barque_teams::limits::OLD_BACKUPS;
 
-use crate::claims::Claim;
-use crate::record::{MAX_BACKUPS, Record, Task};
+use crate::claims::{Claim, has_jobs};
+use crate::record::{MAX_BACKUPS, Task};
+use crate::{loads, restores, verification};
 
 /// A new claim's Pod gets this long to start, before its commands are run.
 const FIRST_DELAY_SECONDS: u64 = 60;
@@ -16,6 +17,8 @@ const FIRST_DELAY_SECONDS: u64 = 60;
 const RETRY_SECONDS: (u64, u64) = (60, 15 * 60);
 /// A backup that somebody has asked for goes before scheduled ones, but only once in this time.
 const PRIORITY_SECONDS: u64 = 10 * 60;
+/// Each damaged repository is followed by a full backup, which a bucket that keeps losing objects must not cause forever.
+const MAX_DAMAGED: usize = 3;
 
 /// Seconds since the claim was created. Here and below, a time in the future counts as just as long ago:
 /// a clock that was ahead must not put off the next backup.
@@ -28,10 +31,10 @@ pub fn age(claim: &Claim, now: i64) -> u64 {
 /// Seconds until its next backup; `None` if none is planned.
 pub fn due_in(claim: &Claim, now: i64) -> Option<u64> {
     let record = &claim.record;
-    if record.task.is_some() || record.is_deleting || claim.is_in_transit() {
+    if record.task.is_some() || record.is_deleting || claim.is_in_transit() || claim.state.verification.task.is_some() {
         return None;
     }
-    if record.requested > record.served() {
+    if record.requested > record.served() || (claim.state.is_due && claim.is_scheduled()) {
         return Some(0);
     }
     let period = claim.is_scheduled().then_some(claim.policy.every_minutes * 60)?;
@@ -53,6 +56,11 @@ fn is_valid(claim: &Claim, task: &Task) -> bool {
 
 /// A namespace that keeps deleting claims must not fill the bucket. A claim that has a backup always gets the next.
 fn check_room(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Result<(), String> {
+    if claim.damage().filter(|damage| !damage.is_accepted).count() >= MAX_DAMAGED {
+        return Err(format!(
+            "it has {MAX_DAMAGED} damaged repositories; repair the bucket, and run `barque volume accept`"
+        ));
+    }
     if claim.newest().is_some() {
         return Ok(());
     }
@@ -70,31 +78,66 @@ fn check_room(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Result<()
     }
 }
 
-/// The records to write, by the claims' positions.
+/// Ends a backup that is taken and leaves nothing to remove, and drops one that is no longer valid.
+fn review(snapshot: &Snapshot, claim: &mut Claim) {
+    let Some(task) = &claim.record.task else { return };
+    let is_valid = is_valid(claim, task) && !loads::is_pending(snapshot, claim);
+    if claim.state.pruning.as_ref() == Some(&task.id) {
+        let has_garbage = !claim.state.lineage.doomed.is_empty() || claim.state.attempts.len() > 1;
+        // Pruning rewrites what a restore is reading.
+        let prunes = has_garbage && !claim.is_read && has_jobs(snapshot, &task.node);
+        if !is_valid || (claim.is_published() && !prunes) {
+            claim.state.attempts.retain(|_| has_garbage);
+            claim.finish_backup();
+        }
+    } else if !is_valid {
+        claim.record.task = None;
+    }
+}
+
+/// The claims to write, by their positions.
 pub fn changes(
     snapshot: &Snapshot,
     claims: &[Claim],
     concurrency: usize,
     now: i64,
     new_id: impl Fn() -> String,
-) -> Vec<(usize, Record)> {
-    let (mut changes, mut busy) = (Vec::new(), BTreeSet::new());
-    for (index, claim) in claims.iter().enumerate() {
-        match &claim.record.task {
-            Some(task) if is_valid(claim, task) => drop(busy.insert(task.node.clone())),
-            Some(_) => changes.push((index, Record { task: None, ..claim.record.clone() })),
-            None => {}
+) -> Vec<(usize, Claim)> {
+    let mut next = claims.to_vec();
+    let mut verifying =
+        claims.iter().filter_map(|it| Some(it.state.verification.task.as_ref()?.node.clone())).collect();
+    let is_planned = claims.iter().any(|claim| claim.state.placement.is_some() && claim.restore().is_some());
+    for claim in &mut next {
+        review(snapshot, claim);
+        claim.state.placement.take_if(|_| !is_planned);
+        claim.state.prepared = restores::prepare(snapshot, claims, claim);
+        if claim.has_inherited() {
+            loads::advance(snapshot, claim, now, &new_id);
+            verification::advance(snapshot, claim, &mut verifying, concurrency, now, &new_id);
         }
     }
-    let mut due: Vec<(usize, &Claim)> =
-        claims.iter().enumerate().filter(|(_, it)| due_in(it, now) == Some(0)).collect();
-    due.sort_by_key(|(_, it)| {
+    begin_backups(snapshot, claims, &mut next, concurrency, now, new_id);
+    next.into_iter().enumerate().filter(|(index, claim)| claim.differs_from(&claims[*index])).collect()
+}
+
+fn begin_backups(
+    snapshot: &Snapshot,
+    claims: &[Claim],
+    next: &mut [Claim],
+    concurrency: usize,
+    now: i64,
+    new_id: impl Fn() -> String,
+) {
+    let mut busy: BTreeSet<String> = next.iter().filter_map(|it| Some(it.record.task.as_ref()?.node.clone())).collect();
+    let is_due = |claim: &Claim| due_in(claim, now) == Some(0) && !loads::is_pending(snapshot, claim);
+    let mut due: Vec<&mut Claim> = next.iter_mut().filter(|claim| is_due(claim)).collect();
+    due.sort_by_key(|it| {
         let started = it.record.last.as_ref().map(|last| last.started);
         let goes_first =
             it.record.requested > it.record.served() && started.is_none_or(|at| now.abs_diff(at) >= PRIORITY_SECONDS);
         (!goes_first, started)
     });
-    for (index, claim) in due {
+    for claim in due {
         if busy.len() >= concurrency {
             break;
         }
@@ -112,11 +155,17 @@ pub fn changes(
             started: now,
             serves: record.requested,
         };
-        let begun = Record { task: Some(task), ..record.clone() };
         match node {
-            Ok(node) => changes.extend(busy.insert(node).then_some((index, begun))),
-            Err(why) => changes.push((index, begun.failed(&why))),
+            Ok(node) if !busy.insert(node.clone()) => continue,
+            Ok(_) => {
+                claim.state.note_attempt(&task.id, now);
+                claim.record.task = Some(task);
+            }
+            Err(why) => {
+                claim.record.task = Some(task);
+                claim.record = claim.record.failed(&why);
+            }
         }
+        claim.state.is_due = false;
     }
-    changes
 }

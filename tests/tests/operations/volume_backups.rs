@@ -1,5 +1,5 @@
 //! The data of claims goes to a bucket and comes back, as in docs/operate/volume-backups.md: in place, into a new
-//! claim, after the loss of its node, and after the loss of all machines.
+//! claim, after the loss of its node, into a copy of the cluster, and after the loss of all machines and the bucket.
 
 use barque_tests::hosts::Role;
 use barque_tests::markdown::Page;
@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use barque_tests::site::{KUBECTL, Site, assert_has};
 
-/// The bucket is on `h4`.
-const BUCKET: &str = "s3://vault/site --s3-endpoint http://10.0.0.4:9000 --s3-credentials-file s3.env";
+/// What is left of the bucket on `h4` in the end.
+const BUCKET: &str = "s3://vault/mirror --s3-endpoint http://10.0.0.4:9000 --s3-credentials-file s3.env";
 
 /// A Deployment with a claim of the same name at `/data`.
 fn application(name: &str, annotations: Value) -> [Value; 2] {
@@ -35,7 +35,7 @@ fn exec(name: &str, script: &str) -> String {
 }
 
 async fn build_cluster(site: &Site) {
-    site.step("a master, and a node with two applications");
+    site.step("a master, and a node with three applications");
     let settings = "backup.s3.endpoint=http://10.0.0.4:9000 backup.s3.bucket=vault backup.s3.prefix=site \
                     backup.s3.credentialsFile=./s3.env backup.volumes.enabled=true backup.volumes.keep=1";
     site.sh("h1", "barque install --disable ingress").await.ok();
@@ -44,11 +44,17 @@ async fn build_cluster(site: &Site) {
     site.sh("h2", "barque install --server 10.0.0.1 NODE_TOKEN --role node").await.ok();
     let hooks = json!({"barque.dev/backup-before": "touch /data/locked", "barque.dev/backup-after": "rm /data/locked"});
     let dump = json!({"barque.dev/backup-command": "cat /data/rows && test ! -e /tmp/broken", "barque.dev/backup-file": "rows"});
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": ([application("files", hooks), application("db", dump)].concat())});
+    let piped = json!({
+        "barque.dev/backup-command": "cat /data/rows | gzip",
+        "barque.dev/restore-command": "test -z \"$(ls /data)\" && sleep 1 && gunzip >/data/rows",
+    });
+    let items = [application("files", hooks), application("db", dump), application("loader", piped)].concat();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
     site.until("h1", &format!("echo '{list}' | {KUBECTL} apply --validate=false -f -")).await;
     site.until("h1", &exec("files", "echo first >/data/rows; chown 1234 /data /data/rows; ln -sf /etc /data/link"))
         .await;
     site.until("h1", &exec("db", "echo dumped >/data/rows")).await;
+    site.until("h1", &exec("loader", "seq 50000 >/data/rows")).await;
     site.sh("h1", &format!("{KUBECTL} uncordon h1")).await.ok();
 }
 
@@ -68,6 +74,38 @@ async fn backups_say_how_they_were_taken(site: &Site) {
         assert_has(&site.sh("h1", &format!("barque {command} 2>&1 || true")).await.ok(), "the last attempt failed");
     }
     site.sh("h1", &exec("db", "echo whole >/data/rows; rm /tmp/broken")).await.ok();
+}
+
+async fn a_bad_backup_does_not_replace_a_good_one(site: &Site) {
+    site.step("a pipeline that fails, data that is lost, and a dump that loads itself");
+    site.sh("h1", &exec("loader", "rm /data/rows")).await.ok();
+    site.refused("h1", "barque volume backup loader", "barque.dev/backup-command exited with 1").await;
+    site.sh("h1", &format!("{}; barque volume backup loader", exec("loader", "touch /data/rows"))).await.ok();
+    assert_has(&site.sh("h1", "barque cluster status").await.ok(), "has shrunk to 20 B");
+    site.sh("h1", "barque volume restore loader --yes").await.ok();
+    site.sh("h1", &exec("loader", "grep -x 50000 /data/rows")).await.ok();
+
+    site.step("the bucket loses an object");
+    site.sh("h4", "rm $(find storage -path '*/default/loader/*/data/*' -type f -size +20k)").await.ok();
+    site.until("h1", "barque volume backup loader 2>&1 | grep 'is damaged, so 2 of its backups'").await;
+    site.sh("h1", "barque volume forget loader --damaged --yes; barque volume verify loader").await.ok();
+    site.sh("h1", "barque volume backups loader | grep 'current  *[0-9]* min ago'").await.ok();
+}
+
+/// The guide's command, on a machine that reaches only the bucket.
+async fn a_copy_gets_the_data_and_writes_nothing(site: &Site) {
+    site.step("a copy for staging");
+    let command = Page::read("docs/operate/staging-copy.md").commands("Restore").remove(0).text;
+    let command = command.replace("backups/prod", "vault/site");
+    let command = command.replace("https://s3.eu-central-1.amazonaws.com", "http://10.0.0.4:9000");
+    let printed = site.sh("h5", &format!("ip route add unreachable 10.0.0.1; {command}")).await.ok();
+    assert_has(&printed, "default/files gets backup");
+    has_its_data(site, "h5").await;
+    for command in ["cluster backup now", "volume forget files --inherited --yes"] {
+        site.refused("h5", &format!("barque {command}"), "this cluster is a copy").await;
+    }
+    site.power_off("h5");
+    assert_eq!(site.sh("h4", "find storage -name 'epoch-[1-9]*' -o -name '*-[1-9]*.json'").await.ok(), "");
 }
 
 async fn a_claim_goes_back_only_on_request(site: &Site) {
@@ -135,6 +173,8 @@ async fn passwords_follow_the_key_in_the_bucket(site: &Site) {
 async fn has_its_data(site: &Site, host: &str) {
     site.until(host, &exec("files", "grep third /tmp/at-start")).await;
     site.until(host, &exec("db", "grep whole /tmp/at-start")).await;
+    site.until(host, &exec("loader", "grep -x 50000 /data/rows")).await;
+    site.until(host, &format!("{KUBECTL} wait --timeout=5s --for=condition=Ready pod -l app=loader")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,11 +183,14 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     if !(tools::RESTIC.available() && tools::OPENSSL.available() && tools::KUBECTL.available()) {
         return;
     }
-    let Some(site) = Site::boot(&[Role::Spare, Role::Spare, Role::Spare, Role::Outside]).await else { return };
+    let Some(site) = Site::boot(&[Role::Spare, Role::Spare, Role::Spare, Role::Outside, Role::Spare]).await else {
+        return;
+    };
     std::fs::write(site.hosts.bed().dir().join("s3.env"), s3::CREDENTIALS).unwrap();
     site.serve_bucket(&rclone, "h4", "vault").await;
     build_cluster(&site).await;
     backups_say_how_they_were_taken(&site).await;
+    a_bad_backup_does_not_replace_a_good_one(&site).await;
     a_claim_goes_back_only_on_request(&site).await;
     passwords_follow_the_key_in_the_bucket(&site).await;
 
@@ -164,7 +207,11 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.sh("h1", &format!("{}; barque volume backup db; ! {status}", exec("db", "touch /data/rows"))).await.ok();
     site.sh("h1", &format!("{}; barque volume backup files", exec("files", "echo later >>/data/rows"))).await.ok();
 
+    a_copy_gets_the_data_and_writes_nothing(&site).await;
+
     site.power_off("h1");
+    site.sh("h4", "mv storage/vault/site storage/vault/mirror").await.ok();
+    site.until("h3", &format!("barque drill --restore {BUCKET} --recovery-key recovery.key")).await;
     site.sh("h3", &format!("barque install --restore {BUCKET} --recovery-key recovery.key --delete-absent-nodes"))
         .await
         .ok();
@@ -175,5 +222,7 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.refused("h3", "barque volume forget db", "pass --yes").await;
     site.sh("h3", &format!("{KUBECTL} annotate pvc db barque.dev/backup=false")).await.ok();
     site.until("h3", "barque volume forget db --yes").await;
+    assert_eq!(site.sh("h3", "barque volume dump db").await.ok(), "whole\n", "the original might still need it");
+    site.sh("h3", "barque volume forget db --inherited --yes; barque volume forget db --yes").await.ok();
     assert_eq!(site.sh("h4", "find storage -path '*/default/db/*' -type f").await.ok(), "");
 }

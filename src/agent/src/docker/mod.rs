@@ -93,6 +93,8 @@ pub struct DockerRuntime {
     monitor: Monitor,
     /// That of the leader whose assignment the node runs.
     term: AtomicU64,
+    /// The thresholds that a restore must not cross.
+    eviction: Mutex<barque_eviction::thresholds::EvictionOptions>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -147,6 +149,7 @@ impl DockerRuntime {
             emptying: Mutex::default(),
             monitor: Monitor::default(),
             term: AtomicU64::new(0),
+            eviction: Mutex::default(),
             tasks: TaskTracker::new(),
             shutdown,
         });

@@ -4,6 +4,7 @@ use std::hash::{Hash as _, Hasher};
 
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use barque_api::node_volumes::ENFORCE_SIZE;
+use barque_api::volume_dumps::{self, LOADING, RESTORE_COMMAND};
 use barque_api::volume_move::Move;
 use barque_api::volume_restore::{NODE_LABEL, Phase, Restore};
 
@@ -27,9 +28,16 @@ pub(crate) fn holding_restore(volume: &PersistentVolume) -> Option<Phase> {
     Restore::phase_in(volume.metadata.annotations.as_ref()).filter(|phase| phase.holds_pods())
 }
 
+/// Whether the Pod is yet to load a dump into the volume. Clients must not reach it meanwhile.
+pub(crate) fn is_loading(pod: &Pod, volume: &PersistentVolume) -> bool {
+    pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RESTORE_COMMAND))
+        && volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LOADING))
+}
+
 /// Labels the node.
 pub(crate) fn offer_backups(node: &mut Node) {
-    node.metadata.labels.get_or_insert_default().insert(NODE_LABEL.to_owned(), "true".to_owned());
+    let labels = [NODE_LABEL, volume_dumps::NODE_LABEL].map(|label| (label.to_owned(), "true".to_owned()));
+    node.metadata.labels.get_or_insert_default().extend(labels);
 }
 
 /// Hashes what makes a Pod set up the volume again. Other volumes leave the hash as it is.
@@ -37,5 +45,8 @@ pub(crate) fn hash_settings(pod: &Pod, volume: &PersistentVolume, hasher: &mut i
     let settings = (size_limit(volume), is_held(pod, volume) || holding_restore(volume).is_some());
     if settings != (None, false) {
         settings.hash(hasher);
+    }
+    if is_loading(pod, volume) {
+        LOADING.hash(hasher);
     }
 }

@@ -465,6 +465,11 @@ impl Context<'_> {
     }
 
     fn gates(&self) -> (bool, Option<String>, Option<String>) {
+        let mut volumes = self.desired.volumes.iter();
+        if let Some((claim, _)) = volumes.find(|(_, it)| super::node_volumes::is_loading(&self.desired.pod, it)) {
+            let message = format!("the dump of claim {claim} is not loaded yet; see `barque volume backups`");
+            return (false, Some("LoadingDump".to_owned()), Some(message));
+        }
         let conditions = self.desired.pod.status.as_ref().and_then(|status| status.conditions.as_ref());
         let mut problems = Vec::new();
         for gate in self.desired.spec().readiness_gates.iter().flatten() {

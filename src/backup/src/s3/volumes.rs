@@ -3,6 +3,7 @@
 use barque_restic::Repository;
 use barque_settings::{S3Config, VolumeBackupsConfig};
 
+use super::http::RESPONSE_TIMEOUT;
 use super::{Bucket, S3Error, credentials};
 use crate::format::Backup;
 use crate::key::RecoveryKey;
@@ -52,10 +53,44 @@ impl Bucket {
 
     /// The id of the recovery key that seals the cluster's newest backup; `None` if the bucket has none.
     pub async fn newest_key_id(&self, cluster_id: &str) -> Result<Option<String>, S3Error> {
-        let Some(newest) = self.list(Some(cluster_id)).await?.into_iter().next() else { return Ok(None) };
+        self.newest_key_id_of(cluster_id, |_| true).await
+    }
+
+    /// The same for some epochs only, because others may be those of a copy.
+    pub async fn newest_key_id_of(
+        &self,
+        cluster_id: &str,
+        counts: impl Fn(u32) -> bool,
+    ) -> Result<Option<String>, S3Error> {
+        let listed = self.list(Some(cluster_id)).await?;
+        let Some(newest) = listed.into_iter().find(|stored| counts(stored.epoch.0)) else { return Ok(None) };
         let start = self.read_start(&newest.key, START_BYTES).await?;
         let backup = Backup::open(start.as_slice()).map_err(|_| S3Error::Invalid("its newest backup is damaged"))?;
         Ok(backup.key_id())
+    }
+
+    /// A small object beside the repositories; `None` if there is none.
+    pub async fn read_catalog(&self, cluster_id: &str, name: &str) -> Result<Option<Vec<u8>>, S3Error> {
+        match self.read_start(&self.folder(cluster_id, name), START_BYTES).await {
+            Err(S3Error::Refused { status: 404, code, .. }) if code.starts_with("NoSuchKey") => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Replaces such an object, or deletes it.
+    pub async fn write_catalog(&self, cluster_id: &str, name: &str, content: Option<Vec<u8>>) -> Result<(), S3Error> {
+        let key = self.folder(cluster_id, name);
+        let Some(content) = content else { return self.delete(&key).await };
+        let request = self.put(self.urls.put_object(Some(&self.credentials), &key), content);
+        self.send("store a catalog", request, RESPONSE_TIMEOUT).await.map(drop)
+    }
+
+    /// Whether it has anything of the cluster's volumes.
+    pub async fn has_volumes(&self, cluster_id: &str) -> Result<bool, S3Error> {
+        let mut action = self.urls.list_objects_v2(Some(&self.credentials));
+        action.with_prefix(self.folder(cluster_id, ""));
+        action.with_max_keys(1);
+        Ok(!self.page(&action).await?.contents.is_empty())
     }
 
     /// Deletes some objects of a repository. Returns whether it had none left.

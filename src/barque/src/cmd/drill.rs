@@ -7,7 +7,7 @@ use barque_install::restore;
 use clap::Args;
 
 use crate::cmd::output::Output;
-use crate::cmd::restore_flags::CredentialArgs;
+use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
 
 /// Options of `barque drill`.
 #[derive(Debug, Args)]
@@ -29,6 +29,8 @@ struct RestoreDrillArgs {
     restore: Option<Option<String>>,
     #[command(flatten)]
     credentials: CredentialArgs,
+    #[command(flatten)]
+    plan: PlanArgs,
 }
 
 /// The flags that a restore drill would ignore.
@@ -43,13 +45,16 @@ pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Re
     args.json |= output == Output::Json;
     let Some(source) = &restore.restore else { return Ok(drill::run(args).await?) };
     let credentials = restore.credentials.credentials();
-    let (report, volumes) = restore::rehearse_with_volumes(source.as_deref(), &credentials, &args.remote).await?;
+    let (report, volumes, plan) =
+        restore::rehearse_with_plan(source.as_deref(), &credentials, &args.remote, restore.plan.options()).await?;
     let output = if args.json { Output::Json } else { Output::Text };
     let (mut json, mut text) = (serde_json::to_value(&report)?, report.to_string());
     json["volumes"] = serde_json::to_value(&volumes)?;
+    json["plan"] = serde_json::to_value(&plan)?;
+    let last_line = text.rfind('\n').map_or(0, |at| at + 1);
+    text.insert_str(last_line, &plan.to_string());
     if !volumes.is_empty() {
         let lines: Vec<String> = volumes.iter().map(|volume| format!("  {volume}\n")).collect();
-        let last_line = text.rfind('\n').map_or(0, |at| at + 1);
         text.insert_str(last_line, &format!("Read the newest backup of each claim:\n{}", lines.concat()));
     }
     output.print(&json, text);

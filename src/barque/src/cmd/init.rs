@@ -82,7 +82,7 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
     let networks = args.network.networks();
     if let Some(backup) = args.restore.request(&networks, args.preflight.skip_checks) {
         args.preflight.machine(&identity, reach, &place).await?;
-        restore::write(&backup, &identity, &place, args.server.clone(), None).await?;
+        restore::write_with_plan(&backup, args.restore.plan.options(), &identity, &place, args.server.clone()).await?;
         restore::finish(&place)?;
         outln!("Cluster restored. Start its first master:");
     } else {

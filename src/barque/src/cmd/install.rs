@@ -106,8 +106,13 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
     };
     match args.restore.request(&request.networks, request.skip_checks) {
         Some(backup) => {
-            install::run_restore(&request, &backup).await?;
-            if args.delete_absent_nodes { restore::delete_absent_nodes(&request.place).await } else { Ok(()) }
+            let plan = args.restore.plan.options();
+            install::run_restore_with_plan(&request, &backup, plan).await?;
+            if args.delete_absent_nodes || plan.is_copy {
+                restore::delete_absent_nodes(&request.place).await
+            } else {
+                Ok(())
+            }
         }
         None => install::run(&request).await,
     }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 
+pub use barque_admin::volume_backups::size as bytes;
 use barque_operations::Reporter;
 use barque_process::{err, outln};
 use serde_json::Value;
@@ -48,16 +49,4 @@ impl Reporter for Output {
             err!("\r\x1b[K{}", count.map(|count| format!("{} copied", bytes(count))).unwrap_or_default());
         }
     }
-}
-
-/// A size in binary units.
-pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = count as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }

@@ -1,9 +1,10 @@
 //! The flags of `--restore`, which `barque install`, `init` and `drill` share.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use barque_admin::join::ClusterNetworks;
-use barque_install::restore::{Credentials, Restore};
+use barque_install::restore::{Credentials, PlanOptions, Restore};
 use clap::Args;
 
 use crate::cmd::init_network::NetworkArgs;
@@ -40,6 +41,25 @@ impl CredentialArgs {
     }
 }
 
+/// What the restored cluster is to be. The command must have a flag `restore`.
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    /// How many nodes the restored cluster will have; volumes wait for them. Default: as many as it had.
+    #[arg(long, value_name = "N", requires = "restore")]
+    expect_nodes: Option<NonZeroUsize>,
+    /// Make a copy, as for staging, that leaves the original's bucket, storage, addresses and DNS names alone.
+    #[arg(long, requires = "restore")]
+    copy: bool,
+}
+
+impl PlanArgs {
+    pub fn options(&self) -> PlanOptions {
+        let mut options = PlanOptions::default();
+        (options.nodes, options.is_copy) = (self.expect_nodes.map(NonZeroUsize::get), self.copy);
+        options
+    }
+}
+
 /// A restore in place of a new cluster. The command must have the flags of [`NetworkArgs`].
 #[derive(Debug, Args)]
 pub struct RestoreFlags {
@@ -49,8 +69,10 @@ pub struct RestoreFlags {
     restore: Option<String>,
     #[command(flatten)]
     credentials: CredentialArgs,
+    #[command(flatten)]
+    pub plan: PlanArgs,
     /// Nodes that keep their Pods even if they do not respond now; '*' for all.
-    #[arg(long, value_name = "NODE", value_delimiter = ',', requires = "restore")]
+    #[arg(long, value_name = "NODE", value_delimiter = ',', requires = "restore", conflicts_with = "copy")]
     survivors: Vec<String>,
     /// Drop the backup's virtual IP for the API.
     #[arg(long, requires = "restore", conflicts_with = "vip")]
@@ -74,8 +96,8 @@ impl RestoreFlags {
         Some(Restore {
             source: self.restore.clone()?,
             credentials: self.credentials.credentials(),
-            vip: (self.no_vip || networks.vip.is_some()).then_some(networks.vip),
-            pools: (self.no_load_balancer_pool || !pools.is_empty()).then(|| pools.clone()),
+            vip: (self.no_vip || self.plan.copy || networks.vip.is_some()).then_some(networks.vip),
+            pools: (self.no_load_balancer_pool || self.plan.copy || !pools.is_empty()).then(|| pools.clone()),
             survivors: self.survivors.clone(),
             skip_checks,
         })

@@ -1,7 +1,7 @@
 //! `barque drill --restore`: restores a backup into a temporary directory, and reads it back
 //! through an API server that is cut off from the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -12,15 +12,15 @@ use barque_api::world::World;
 use barque_config::ServerConfig;
 use barque_server::replica;
 use barque_server::restore::IsolatedApi;
+use barque_server::volume_backups::RestorePlan;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::source::{self, Credentials, Fetched};
-use super::volumes::{self, ReadVolume};
-use super::{Restore, master_files, newest, node_names};
+use super::volumes::{self, PlanOptions, ReadVolume};
+use super::{master_files, newest, node_names};
 use crate::api;
 use crate::error::Error;
-use crate::master::{Identity, Place};
 
 /// What is read back, by storage name and path. All are built in, so that no webhook converts them.
 const READ: [(&str, &str); 9] = [
@@ -74,18 +74,25 @@ pub async fn rehearse(
     Ok(rehearse_with_volumes(source, credentials, cluster).await?.0)
 }
 
-/// As [`rehearse`], which also reads the newest backup of each claim. This returns those too.
+/// As [`rehearse`], which also reads the current backup of each claim. This returns those too.
 pub async fn rehearse_with_volumes(
     source: Option<&str>,
     credentials: &Credentials,
     cluster: &RemoteArgs,
 ) -> Result<(Rehearsal, Vec<ReadVolume>), Error> {
+    let (rehearsal, volumes, _) = rehearse_with_plan(source, credentials, cluster, PlanOptions::default()).await?;
+    Ok((rehearsal, volumes))
+}
+
+/// As [`rehearse_with_volumes`]. This also returns what a restore does with the volumes if no node survives.
+pub async fn rehearse_with_plan(
+    source: Option<&str>,
+    credentials: &Credentials,
+    cluster: &RemoteArgs,
+    options: PlanOptions,
+) -> Result<(Rehearsal, Vec<ReadVolume>, RestorePlan), Error> {
     let backup = match source {
-        Some(source) => {
-            let backup = newest::open(source, credentials, None).await?;
-            barque_process::err!("A restore onto new machines would say:\n{}", backup.preview()?);
-            backup
-        }
+        Some(source) => newest::open(source, credentials, None).await?,
         None => {
             let (remote, scratch) = (Remote::open(cluster)?, source::private_directory()?);
             let file = scratch.path().join("backup");
@@ -97,7 +104,7 @@ pub async fn rehearse_with_volumes(
     tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Err(Error::Drill("it was interrupted".to_owned())),
-        outcome = restore_and_read(backup, credentials) => outcome,
+        outcome = restore_and_read(backup, credentials, options, source.is_some()) => outcome,
     }
 }
 
@@ -110,20 +117,26 @@ async fn download(remote: &Remote, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-async fn restore_and_read(backup: source::Opened, flags: &Credentials) -> Result<(Rehearsal, Vec<ReadVolume>), Error> {
+async fn restore_and_read(
+    mut backup: source::Opened,
+    flags: &Credentials,
+    options: PlanOptions,
+    previews: bool,
+) -> Result<(Rehearsal, Vec<ReadVolume>, RestorePlan), Error> {
     let start = Instant::now();
+    let plan = volumes::plan(&mut backup, flags, options, &BTreeSet::new(), true).await?;
+    if previews {
+        barque_process::err!("A restore onto new machines would say:\n{}", backup.preview()?);
+    }
+    if !plan.problems().is_empty() {
+        return Err(Error::Drill(plan.problems().join("; ")));
+    }
     let scratch = source::private_directory()?;
-    // Its ports are never opened.
-    let place = Place { dir: scratch.path().to_owned(), data_dir: scratch.path().join("data"), ..Place::default() };
-    let identity =
-        Identity { name: "drill".to_owned(), address: "127.0.0.1".to_owned(), also: Vec::new(), zone: String::new() };
-    let no_addresses = Restore { vip: Some(None), ..Restore::default() };
-    let (config, ..) = master_files::write(&no_addresses, &backup, &identity, &place)?;
+    let config = master_files::write_trial(&backup, scratch.path())?;
 
     let snapshot = backup.objects.snapshot();
     let expected = READ.map(|(resource, _)| (resource, snapshot.count(resource)));
     let survivors = node_names(snapshot);
-    let volumes = volumes::read_all(&backup.objects, config.backups(), flags).await?;
     let options = replica::replica_options(&config)?;
     let restored =
         backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;
@@ -143,7 +156,8 @@ async fn restore_and_read(backup: source::Opened, flags: &Credentials) -> Result
         read,
         seconds: start.elapsed().as_secs_f64(),
     };
-    Ok((rehearsal, volumes))
+    let volumes = plan.read().map(|(claim, backup)| ReadVolume { claim: claim.to_owned(), backup }).collect();
+    Ok((rehearsal, volumes, plan))
 }
 
 /// Only with [`api::get`], which never fails over to a master of the real cluster.

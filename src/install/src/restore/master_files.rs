@@ -49,7 +49,7 @@ pub(super) fn write(
     let machine = master::configuration(place, newcomer)?;
     let stored = read_settings(backup.objects.snapshot()).map_err(|error| RecoveryError::Refused(error.to_string()))?;
     let stored = stored.unwrap_or_default();
-    let (config, extensions, settings) = configure(&machine, old, &stored, restore)?;
+    let (config, extensions, settings) = configure(&machine, old, &stored, restore, &backup.overrides)?;
 
     write_keys(bundle, &pki)?;
     issue_certificates(&config, identity, &pki)?;
@@ -64,6 +64,14 @@ pub(super) fn write(
     extensions.check()?;
     policy_files::check(&config, false).map_err(Error::BackupSettings)?;
     Ok((config, extensions, settings))
+}
+
+/// As [`write`], for a master in a temporary directory whose ports are never opened.
+pub(super) fn write_trial(backup: &Opened, directory: &Path) -> Result<ServerConfig, Error> {
+    let place = Place { dir: directory.to_owned(), data_dir: directory.join("data"), ..Place::default() };
+    let identity =
+        Identity { name: "drill".to_owned(), address: "127.0.0.1".to_owned(), also: Vec::new(), zone: String::new() };
+    Ok(write(&Restore { vip: Some(None), ..Restore::default() }, backup, &identity, &place)?.0)
 }
 
 /// The new master as the cluster's only member.
@@ -83,6 +91,7 @@ fn configure(
     old: Value,
     stored: &ClusterSettings,
     restore: &Restore,
+    overrides: &[(&str, Value)],
 ) -> Result<(ServerConfig, Extensions, ClusterSettings), Error> {
     let mut document = json!(machine);
     if let (Some(all), Value::Object(old)) = (document.as_object_mut(), old) {
@@ -96,6 +105,12 @@ fn configure(
         && audit.get("logFile").and_then(Value::as_str).is_some_and(|path| path.ends_with("/audit/audit.log"))
     {
         audit.remove("logFile");
+    }
+    for (option, value) in overrides {
+        // Also from the file, whatever the cluster holds.
+        settings.set(option, Value::Bool(true));
+        settings.remove_from(&mut document);
+        settings.set(option, value.clone());
     }
     settings.remove_from(&mut document);
     settings.underlay(&mut document, &machine.data_dir);
@@ -200,15 +215,19 @@ mod tests {
             "loadBalancers": {"pools": [{"addresses": ["198.51.100.20"]}]}, "storage": {"reserveMib": 7},
         });
 
-        let (config, _, settings) = configure(&machine(), old.clone(), &stored, &Restore::default()).unwrap();
+        let (config, _, settings) = configure(&machine(), old.clone(), &stored, &Restore::default(), &[]).unwrap();
         assert_eq!(settings.changes_since(&stored), ["auth.tokenFile", "loadBalancers.pools"]);
         assert_eq!((config.id, config.storage.reserve_mib), (103, 7));
         assert_eq!(config.vip, "198.51.100.9".parse().ok());
         assert_eq!(config.storage.encryption_keys, machine().storage.encryption_keys);
         assert!(config.auth.token_file.unwrap().starts_with("/new/settings"));
 
+        let overrides = [("auth", Value::Null), ("backup.keep", json!(9))];
+        let (config, ..) = configure(&machine(), old.clone(), &stored, &Restore::default(), &overrides).unwrap();
+        assert_eq!((config.backups().keep, config.auth.token_file), (9, None));
+
         let moved = Restore { vip: Some(None), pools: Some(Vec::new()), ..Restore::default() };
-        let (config, _, settings) = configure(&machine(), old, &stored, &moved).unwrap();
+        let (config, _, settings) = configure(&machine(), old, &stored, &moved, &[]).unwrap();
         assert_eq!(settings.changes_since(&stored), ["auth.tokenFile", "vip"]);
         assert!(config.vip.is_none() && config.load_balancers.pools.is_empty());
     }

@@ -3,6 +3,7 @@
 //! All checks run first, on a copy of the files in a temporary directory. Then a marker is
 //! written, which lets a repeated command write over the files of an interrupted one.
 
+mod bucket;
 mod drill;
 mod master_files;
 mod newest;
@@ -29,10 +30,10 @@ use barque_store::Snapshot;
 use reqwest::Method;
 use serde_json::json;
 
-pub use self::drill::{Rehearsal, rehearse, rehearse_with_volumes};
+pub use self::drill::{Rehearsal, rehearse, rehearse_with_plan, rehearse_with_volumes};
 pub use self::source::Credentials;
 use self::source::Opened;
-pub use self::volumes::ReadVolume;
+pub use self::volumes::{PlanOptions, ReadVolume};
 use crate::api;
 use crate::doctor::{self, Report};
 use crate::error::Error;
@@ -94,12 +95,24 @@ pub async fn write(
     server: Option<String>,
     node_ca: Option<&str>,
 ) -> Result<ServerConfig, Error> {
-    write_for(restore, identity, place, server, node_ca, false).await
+    write_for(restore, PlanOptions::default(), identity, place, server, node_ca, false).await
+}
+
+/// As [`write`], with options for the plan, on a machine that has no node.
+pub async fn write_with_plan(
+    restore: &Restore,
+    plan: PlanOptions,
+    identity: &Identity,
+    place: &Place,
+    server: Option<String>,
+) -> Result<ServerConfig, Error> {
+    write_for(restore, plan, identity, place, server, None, false).await
 }
 
 /// As [`write`], on a machine that may be about to become a node too.
 pub(crate) async fn write_for(
     restore: &Restore,
+    plan: PlanOptions,
     identity: &Identity,
     place: &Place,
     server: Option<String>,
@@ -110,17 +123,24 @@ pub(crate) async fn write_for(
         outln!("Continuing the interrupted restore of {}", restore.source);
         return Ok(read_effective(&place.dir.join(MASTER_CONFIG))?);
     }
-    let backup = newest::open(&restore.source, &restore.credentials, Some(&place.data_dir)).await?;
+    let mut backup = newest::open(&restore.source, &restore.credentials, Some(&place.data_dir)).await?;
     let header = backup.objects.header();
     outln!("Restoring {}: cluster {} as of {}", backup.location, header.cluster_id, header.taken_at);
-    let survivors = check(restore, &backup, identity, place, becomes_node).await?;
+    let mut survivors = check(restore, &backup, identity, place, becomes_node).await?;
+    if plan.is_copy && (node_ca.is_some() || !survivors.is_empty()) {
+        let why = "a copy needs new machines in a network where they reach no node of the original";
+        return Err(Error::Unusable { location: backup.location, source: why.into() });
+    }
     // A node of this cluster may have a later CA.
     let is_own =
         |ca: &str| have_one_in_common(ca, &backup.bundle.ca) || barque_pki::cluster_id(ca) == header.cluster_id;
     if node_ca.is_some_and(|ca| !is_own(ca)) {
         return Err(Error::OtherCluster("backup: run `barque reset` first"));
     }
-    let unprobed = dial_out_nodes(backup.objects.snapshot());
+    // An absent node loses Pods and its name, which needs evidence that it is off.
+    let unprobed = if plan.is_copy { BTreeSet::new() } else { dial_out_nodes(backup.objects.snapshot()) };
+    survivors.extend(unprobed.iter().cloned());
+    let volumes = volumes::plan(&mut backup, &restore.credentials, plan, &survivors, false).await?;
     let absent: BTreeSet<String> = node_names(backup.objects.snapshot()).difference(&survivors).cloned().collect();
 
     let foreign = foreign_nodes(backup.objects.snapshot(), &survivors, &backup.bundle.ca).await;
@@ -135,7 +155,7 @@ pub(crate) async fn write_for(
             ),
         );
     }
-    out!("{preview}");
+    out!("{preview}{volumes}");
     files::create_dir(&place.dir.join(PKI))?;
     files::write(&marker(place), restore.source.as_bytes())?;
     let (config, extensions, settings) = master_files::write(restore, &backup, identity, place)?;
@@ -189,7 +209,7 @@ pub async fn delete_absent_nodes(place: &Place) -> Result<(), Error> {
     Ok(())
 }
 
-/// Every check that needs the backup. Returns the nodes that keep their Pods.
+/// Every check that needs the backup. Returns the nodes that respond, or are declared to survive.
 async fn check(
     restore: &Restore,
     backup: &Opened,
@@ -225,8 +245,6 @@ async fn check(
         return Err(Error::OldMasterRuns { name, address });
     }
     survivors.extend(declared);
-    // An absent node loses Pods and its name, which needs evidence that it is off.
-    survivors.extend(dial_out_nodes(snapshot));
     Ok(survivors)
 }
 

@@ -44,6 +44,8 @@ pub(super) struct Opened {
     pub objects: Objects,
     /// What the comparison with a newer backup says about keys, and whether that weakens the cluster.
     pub key_notes: Vec<(bool, String)>,
+    /// The settings that the restore changes; null removes one.
+    pub overrides: Vec<(&'static str, serde_json::Value)>,
 }
 
 impl Opened {
@@ -53,11 +55,15 @@ impl Opened {
         for (weakens, text) in &self.key_notes {
             preview.add("keys", *weakens, text);
         }
+        if !self.overrides.is_empty() {
+            let options: Vec<&str> = self.overrides.iter().map(|(option, _)| *option).collect();
+            preview.add("settings", false, format!("this restore sets or removes {}", options.join(", ")));
+        }
         Ok(preview)
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
@@ -102,9 +108,13 @@ impl Credentials {
     }
 
     fn bucket(&self, bucket: &str, prefix: &str) -> Result<Bucket, Error> {
+        Ok(Bucket::open(&self.s3_config(bucket, prefix)?)?)
+    }
+
+    pub(super) fn s3_config(&self, bucket: &str, prefix: &str) -> Result<S3Config, Error> {
         let defaults = S3Config::default();
         let endpoint = self.s3_endpoint.clone().or_else(|| variable("AWS_ENDPOINT_URL"));
-        Ok(Bucket::open(&S3Config {
+        Ok(S3Config {
             endpoint: endpoint.ok_or(Error::NoS3Endpoint)?,
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),
@@ -112,7 +122,7 @@ impl Credentials {
             credentials_file: self.s3_credentials_file.clone(),
             ca_file: self.s3_ca_file.clone(),
             keep: defaults.keep,
-        })?)
+        })
     }
 }
 
@@ -162,12 +172,12 @@ impl Fetched {
             return Err(Error::NoKeysInBackup(self.location.clone()));
         }
         let objects = Objects::read(backup, &vault).map_err(|error| self.unusable(error))?;
-        Ok(Opened { location: self.location.clone(), bundle, objects, key_notes: Vec::new() })
+        Ok(Opened { location: self.location.clone(), bundle, objects, key_notes: Vec::new(), overrides: Vec::new() })
     }
 }
 
 /// The bucket's name and the path in it, if the source is a URL.
-fn split(source: &str) -> Option<(&str, &str)> {
+pub(super) fn split(source: &str) -> Option<(&str, &str)> {
     source.strip_prefix("s3://").map(|rest| rest.split_once('/').unwrap_or((rest, "")))
 }
 

@@ -61,6 +61,10 @@ tables! {
     BACKUP_FAILURES: "backupfailures.barque", DropOnNewMachines, Cluster, Value;
     /// The backups of each claim, as its repository listed them last, and the one in progress.
     VOLUME_BACKUPS: "volumebackups.barque", Keep, Namespace, Value;
+    /// How each claim's backups descend from each other, and the leader's further work on them.
+    VOLUME_LINEAGES: "volumelineages.barque", Keep, Namespace, Value;
+    /// The epochs that the cluster descends from, and whether it is a copy.
+    BACKUP_HISTORY: "backuphistory.barque", Keep, Cluster, Value;
 
     /// The revisions of releases.
     RELEASES: "releases.barque", Keep, Namespace, Value;

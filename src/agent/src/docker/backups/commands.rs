@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Volume;
+use barque_api::volume_dumps::{COMMANDS_VOLUME as VOLUME, RESTORE_COMMAND};
 use bollard::container::LogOutput;
 use bollard::exec::StartExecResults;
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::{Instant, timeout_at};
 
+use super::shell::{with_pipefail, words};
 use super::{TaskError, blocking};
 use crate::engine::{Engine, exec, labels, message};
 use crate::pods::model::{Desired, claim};
@@ -21,15 +23,14 @@ const AFTER: &str = "barque.dev/backup-after";
 const COMMAND: &str = "barque.dev/backup-command";
 const FILE: &str = "barque.dev/backup-file";
 const CONTAINER: &str = "barque.dev/backup-container";
-const VOLUME: &str = "barque.dev/backup-volume";
 const HOOK_TIMEOUT: Duration = Duration::from_mins(5);
 /// The node's other backups wait meanwhile.
-const COMMAND_HOURS: u64 = 6;
+pub(super) const COMMAND_HOURS: u64 = 6;
 /// In a task's directory: the container and command that must follow, even if the agent dies first.
 const PENDING: &str = "after.json";
 /// Beside it: the id of the command that was started last.
 const STARTED: &str = "started";
-const MESSAGE_BYTES: usize = 300;
+pub(super) const MESSAGE_BYTES: usize = 300;
 
 /// What a Pod asks for one of its volumes.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,11 +40,14 @@ pub(super) struct Commands {
     after: Option<Vec<String>>,
     /// The command whose output is backed up instead of the files, and that file's name.
     pub output: Option<(Vec<String>, String)>,
+    /// The command that loads such an output.
+    pub load: Option<Vec<String>>,
 }
 
-/// A JSON list of words, or else a script.
-fn words(text: &str) -> Vec<String> {
-    serde_json::from_str(text).unwrap_or_else(|_| ["/bin/sh", "-c", text].map(str::to_owned).to_vec())
+/// Whether a dump may have this name.
+pub(super) fn is_file_name(file: &str) -> bool {
+    let is_plain = file.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    is_plain && (1..=100).contains(&file.len()) && !file.starts_with('.')
 }
 
 impl Commands {
@@ -51,8 +55,13 @@ impl Commands {
     pub fn of(desired: &Desired, volume: &Volume) -> Result<Option<Self>, TaskError> {
         let annotation = |key: &str| desired.pod.metadata.annotations.as_ref()?.get(key).map(String::as_str);
         let invalid = |why: String| Err(TaskError::Refused(format!("Pod {}: {why}", desired.name())));
-        let [before, after, command] = [BEFORE, AFTER, COMMAND].map(|key| annotation(key).map(words));
-        if before.is_none() && after.is_none() && command.is_none() {
+        let [before, after] = [BEFORE, AFTER].map(|key| annotation(key).map(words));
+        let [command, load] = [COMMAND, RESTORE_COMMAND].map(|key| annotation(key).map(with_pipefail));
+        // It would succeed, and so pass for having loaded the dump.
+        if annotation(RESTORE_COMMAND).is_some_and(|text| text.trim().is_empty()) {
+            return invalid(format!("{RESTORE_COMMAND} is empty"));
+        }
+        if before.is_none() && after.is_none() && command.is_none() && load.is_none() {
             return Ok(None);
         }
         let all = desired.spec().volumes.iter().flatten();
@@ -69,8 +78,7 @@ impl Commands {
             _ => {}
         }
         let file = annotation(FILE).unwrap_or("dump");
-        let is_plain = file.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        if !is_plain || file.is_empty() || file.len() > 100 || file.starts_with('.') {
+        if !is_file_name(file) {
             return invalid(format!("{FILE} must be a file name of letters, digits and -_."));
         }
         let mut containers = desired.spec().containers.iter();
@@ -79,16 +87,25 @@ impl Commands {
             return invalid(format!("no container mounts the volume, so {CONTAINER} must name one"));
         };
         let output = command.map(|command| (command, file.to_owned()));
-        Ok(Some(Self { container: container.to_owned(), before, after, output }))
+        Ok(Some(Self { container: container.to_owned(), before, after, output, load }))
+    }
+
+    /// Whether any of them takes part in a backup.
+    pub fn shape_backups(&self) -> bool {
+        self.before.is_some() || self.after.is_some() || self.output.is_some()
+    }
+
+    /// The id of the running container that they are for.
+    pub async fn container(&self, engine: &Engine, desired: &Desired) -> Result<String, TaskError> {
+        let found = engine.find(&[(labels::UID, desired.uid()), (labels::CONTAINER, &self.container)]).await?;
+        found.into_iter().find(|container| container.running).map(|container| container.id).ok_or_else(|| {
+            TaskError::Refused(format!("the container {} of Pod {} is not running", self.container, desired.name()))
+        })
     }
 
     /// Runs the first command, and returns the container's id. [`run_pending`] must follow, whatever happens.
     pub async fn begin(&self, engine: &Engine, desired: &Desired, scratch: &Path) -> Result<String, TaskError> {
-        let found = engine.find(&[(labels::UID, desired.uid()), (labels::CONTAINER, &self.container)]).await?;
-        let Some(id) = found.into_iter().find(|container| container.running).map(|container| container.id) else {
-            let (pod, container) = (desired.name(), &self.container);
-            return Err(TaskError::Refused(format!("the container {container} of Pod {pod} is not running")));
-        };
+        let id = self.container(engine, desired).await?;
         if let Some(after) = &self.after {
             let (path, json) = (scratch.join(PENDING), serde_json::json!([id, after]).to_string());
             blocking(move || barque_process::files::write(&path, json.as_bytes()).map_err(|error| error.source))
@@ -103,8 +120,13 @@ impl Commands {
 
 async fn create(engine: &Engine, container: &str, command: &[String], scratch: &Path) -> Result<String, TaskError> {
     let id = exec::create(engine, container, command.to_vec()).await?;
-    tokio::fs::write(scratch.join(STARTED), &id).await?;
+    note_started(&id, scratch).await?;
     Ok(id)
+}
+
+/// Has [`run_pending`] stop a command, if it still runs then.
+pub(super) async fn note_started(exec: &str, scratch: &Path) -> std::io::Result<()> {
+    tokio::fs::write(scratch.join(STARTED), exec).await
 }
 
 async fn hook(
@@ -129,7 +151,7 @@ async fn hook(
     }
 }
 
-fn exited(key: &str, code: i64, output: &[u8]) -> String {
+pub(super) fn exited(key: &str, code: i64, output: &[u8]) -> String {
     let end = String::from_utf8_lossy(&output[output.len().saturating_sub(MESSAGE_BYTES)..]);
     format!("{key} exited with {code}: {}", end.trim())
 }
@@ -244,6 +266,7 @@ mod tests {
         assert_eq!(commands(json!({COMMAND: "dump", VOLUME: "logs"})).unwrap(), None);
         for bad in [
             json!({COMMAND: "a"}),
+            json!({RESTORE_COMMAND: " "}),
             json!({AFTER: "a", VOLUME: "typo"}),
             json!({COMMAND: "a", VOLUME: "data", FILE: "../x"}),
         ] {

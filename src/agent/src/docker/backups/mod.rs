@@ -4,8 +4,12 @@
 //! outlives a change of leader. After the agent's restart it begins again.
 
 mod commands;
+mod load;
 mod restore;
+mod room;
+mod shell;
 mod take;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,12 +20,14 @@ use std::time::Duration;
 
 use barque_node::allowed_masters::AllowedMasters;
 use barque_process::errors::chain;
+use barque_proto::v1::agent_backup_jobs_server::{AgentBackupJobs, AgentBackupJobsServer};
 use barque_proto::v1::agent_backups_server::{AgentBackups, AgentBackupsServer};
+use barque_proto::v1::backup_job::Kind;
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::backup_task_state::Phase;
 use barque_proto::v1::{
-    BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository, SyncBackupsRequest,
-    SyncBackupsResponse, VolumeBackup,
+    BackupJobState, BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository,
+    SyncBackupJobsRequest, SyncBackupJobsResponse, SyncBackupsRequest, SyncBackupsResponse, VolumeBackup,
 };
 use barque_restic::{Backup, Repository, Restic};
 use futures::StreamExt as _;
@@ -56,6 +62,8 @@ enum TaskError {
     File(#[from] io::Error),
     #[error("{}", crate::engine::message(.0))]
     Engine(#[from] bollard::errors::Error),
+    #[error(transparent)]
+    NoRoom(#[from] room::NoRoom),
     #[error("{0}")]
     Refused(String),
 }
@@ -153,11 +161,28 @@ fn described(backup: &Backup) -> VolumeBackup {
     }
 }
 
+fn ended(phase: Phase, backups: Vec<VolumeBackup>, message: String) -> BackupJobState {
+    let mut state = BackupJobState::default();
+    state.task = Some(BackupTaskState { phase: phase.into(), message, backups });
+    state
+}
+
+fn done(backups: Vec<VolumeBackup>, warning: String) -> BackupJobState {
+    ended(Phase::Done, backups, warning)
+}
+
+/// The end of a task, with all that the repository has.
+fn listing(restic: &Restic, warning: String) -> BackupJobState {
+    let mut state = done(restic.backups.iter().map(described).collect(), warning);
+    state.taken_by = restic.backups.iter().filter_map(|it| Some((described(it).id, it.task.clone()?))).collect();
+    state
+}
+
 /// A task as its work sees it.
 struct Task {
     /// As the leader has named it last. The channel closes when it no longer does.
     wanted: watch::Receiver<BackupTask>,
-    state: watch::Sender<BackupTaskState>,
+    state: watch::Sender<BackupJobState>,
     shutdown: CancellationToken,
 }
 
@@ -174,19 +199,40 @@ impl Task {
         }
     }
 
-    async fn run(self, node: Arc<Node>) {
-        let task = self.wanted.borrow().clone();
-        let outcome = match task.work.clone() {
-            Some(Work::Take(options)) => take::run(&node, &self, &task, &options).await,
-            Some(Work::Restore(options)) => restore::run(&node, &self, &task, &options).await,
-            None => Err(TaskError::Refused("the agent does not know this task; upgrade it".to_owned())),
-        };
+    async fn run(self, node: Arc<Node>, kind: Option<Kind>) {
+        let outcome = self.work(&node, kind.as_ref()).await;
         // The next agent does it again.
         if !self.shutdown.is_cancelled() {
-            let failed =
-                |error| BackupTaskState { phase: Phase::Failed.into(), message: chain(&error), backups: Vec::new() };
-            self.state.send_replace(outcome.unwrap_or_else(failed));
+            self.state.send_replace(outcome.unwrap_or_else(|error| ended(Phase::Failed, Vec::new(), chain(&error))));
         }
+    }
+
+    async fn work(&self, node: &Node, kind: Option<&Kind>) -> Result<BackupJobState, TaskError> {
+        let task = self.wanted.borrow().clone();
+        if let Some(Work::Restore(options)) = &task.work {
+            let leaves_empty = matches!(kind, Some(Kind::Restore(job)) if job.leave_empty);
+            return restore::run(node, self, &task, options, leaves_empty).await;
+        }
+        let begin = async {
+            let permit = if task.work.is_some() { Some(node.backups.acquire().await) } else { None };
+            Ok((permit, node.scratch().await?))
+        };
+        let (_permit, scratch) = self.unless_stopped(begin).await?;
+        let work = async {
+            match (&task.work, kind) {
+                (Some(Work::Take(options)), None) => take::run(node, &task, options, None, &scratch).await,
+                (Some(Work::Take(options)), Some(Kind::Take(job))) => {
+                    take::run(node, &task, options, Some(job), &scratch).await
+                }
+                (None, Some(Kind::Prune(job))) => upkeep::prune(node, &task, job, &scratch).await,
+                (None, Some(Kind::Verify(job))) => upkeep::verify(node, &task, job, &scratch).await,
+                (None, Some(Kind::Load(job))) => load::run(node, &task, job, &scratch).await,
+                _ => Err(TaskError::Refused("the agent does not know this task; upgrade it".to_owned())),
+            }
+        };
+        let outcome = self.unless_stopped(Box::pin(work)).await;
+        node.clean_up(scratch).await;
+        outcome
     }
 }
 
@@ -194,7 +240,7 @@ struct Service {
     node: Arc<Node>,
     allowed: Arc<AllowedMasters>,
     /// By id.
-    tasks: Mutex<BTreeMap<String, (watch::Sender<BackupTask>, watch::Receiver<BackupTaskState>)>>,
+    tasks: Mutex<BTreeMap<String, (watch::Sender<BackupTask>, watch::Receiver<BackupJobState>)>>,
     dumps: Arc<Semaphore>,
 }
 
@@ -206,7 +252,45 @@ pub(super) fn add(routes: Routes, runtime: Arc<DockerRuntime>, allowed: Arc<Allo
     let recovering = Arc::clone(&node);
     tasks.spawn(shutdown.run_until_cancelled_owned(async move { recovering.recover().await }));
     let dumps = Arc::new(Semaphore::new(READERS));
-    routes.add_service(AgentBackupsServer::new(Service { node, allowed, tasks: Mutex::default(), dumps }))
+    let service = Arc::new(Service { node, allowed, tasks: Mutex::default(), dumps });
+    routes
+        .add_service(AgentBackupsServer::from_arc(Arc::clone(&service)))
+        .add_service(AgentBackupJobsServer::from_arc(service))
+}
+
+impl Service {
+    /// Makes these the node's tasks, and returns their states.
+    fn assign(&self, term: u64, all: Vec<(BackupTask, Option<Kind>)>) -> Result<Vec<BackupJobState>, Status> {
+        let runtime = &self.node.runtime;
+        if term < runtime.term.load(Ordering::Relaxed) {
+            return Err(Status::failed_precondition("there is a later leader"));
+        }
+        let (mut tasks, mut states) = (self.tasks.lock(), Vec::new());
+        tasks.retain(|id, _| all.iter().any(|(task, _)| task.id == *id));
+        for (task, kind) in all {
+            let (wanted, state) = tasks.entry(task.id.clone()).or_insert_with(|| {
+                let ((asking, wanted), (state, reported)) =
+                    (watch::channel(task.clone()), watch::channel(BackupJobState::default()));
+                let work = Task { wanted, state, shutdown: runtime.shutdown.clone() }.run(Arc::clone(&self.node), kind);
+                runtime.tasks.spawn(Box::pin(work));
+                (asking, reported)
+            });
+            wanted.send_replace(task);
+            states.push(state.borrow().clone());
+        }
+        Ok(states)
+    }
+}
+
+#[tonic::async_trait]
+impl AgentBackupJobs for Service {
+    async fn sync(&self, request: Request<SyncBackupJobsRequest>) -> Result<Response<SyncBackupJobsResponse>, Status> {
+        self.allowed.admit(&request)?;
+        let (request, mut response) = (request.into_inner(), SyncBackupJobsResponse::default());
+        let jobs = request.jobs.into_iter().map(|job| (job.task.unwrap_or_default(), job.kind));
+        response.states = self.assign(request.term, jobs.collect())?;
+        Ok(Response::new(response))
+    }
 }
 
 #[tonic::async_trait]
@@ -215,23 +299,9 @@ impl AgentBackups for Service {
 
     async fn sync(&self, request: Request<SyncBackupsRequest>) -> Result<Response<SyncBackupsResponse>, Status> {
         self.allowed.admit(&request)?;
-        let (request, runtime) = (request.into_inner(), &self.node.runtime);
-        if request.term < runtime.term.load(Ordering::Relaxed) {
-            return Err(Status::failed_precondition("there is a later leader"));
-        }
-        let (mut tasks, mut states) = (self.tasks.lock(), Vec::new());
-        tasks.retain(|id, _| request.tasks.iter().any(|task| task.id == *id));
-        for task in request.tasks {
-            let (wanted, state) = tasks.entry(task.id.clone()).or_insert_with(|| {
-                let ((asking, wanted), (state, reported)) =
-                    (watch::channel(task.clone()), watch::channel(BackupTaskState::default()));
-                let work = Task { wanted, state, shutdown: runtime.shutdown.clone() }.run(Arc::clone(&self.node));
-                runtime.tasks.spawn(Box::pin(work));
-                (asking, reported)
-            });
-            wanted.send_replace(task);
-            states.push(state.borrow().clone());
-        }
+        let request = request.into_inner();
+        let states = self.assign(request.term, request.tasks.into_iter().map(|task| (task, None)).collect())?;
+        let states = states.into_iter().map(|state| state.task.unwrap_or_default()).collect();
         Ok(Response::new(SyncBackupsResponse { states }))
     }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::backup_task_state::Phase;
 use barque_proto::v1::restore_volume_backup::Mode;
-use barque_proto::v1::{BackupTask, BackupTaskState, RestoreVolumeBackup, VolumeBackup};
+use barque_proto::v1::{BackupJobState, BackupTask, RestoreVolumeBackup, VolumeBackup};
 use barque_restic::{Backup, Consistency, DATA, Restic};
 
-use super::{Node, Task, TaskError, blocking, described};
+use super::{Node, Task, TaskError, blocking, described, done, room};
 use crate::volumes::node_volumes::restore::{Restore, discard};
 use crate::volumes::node_volumes::service::{VolumeLock, place};
 
@@ -37,7 +37,8 @@ pub(super) async fn run(
     task: &Task,
     wanted: &BackupTask,
     options: &RestoreVolumeBackup,
-) -> Result<BackupTaskState, TaskError> {
+    leaves_empty: bool,
+) -> Result<BackupJobState, TaskError> {
     let volume = wanted.volume.clone().unwrap_or_default();
     let (data_dir, path) = (node.data_dir().to_owned(), place(node.data_dir(), &volume)?);
     let restore = Restore { data_dir, path, limit: volume.limit_bytes, id: wanted.id.clone() };
@@ -49,20 +50,16 @@ pub(super) async fn run(
         if blocking(move || asking.has_happened()).await? {
             return Ok(None);
         }
-        let backup = task.unless_stopped(copy(node, wanted, options, &restore, &scratch)).await?;
-        task.state.send_modify(|state| state.set_phase(Phase::Copied));
+        let backup = task.unless_stopped(copy(node, wanted, options, leaves_empty, &restore, &scratch)).await?;
+        task.state.send_modify(|state| state.task.get_or_insert_default().set_phase(Phase::Copied));
         let (lock, replaces) = task.unless_stopped(wait_for_turn(node, task, &volume.name, &restore.path)).await?;
         let committing = restore.clone();
         // Not stopped halfway: a failure must mean that the volume is as it was.
         blocking(move || committing.commit(replaces).inspect(|()| drop(lock))).await?;
-        tracing::info!(volume = volume.name, backup = backup.id, "restored a volume");
-        Ok(Some(backup))
+        tracing::info!(volume = volume.name, backup = backup.as_ref().map(|it| &it.id), "restored a volume");
+        Ok(backup)
     };
-    let outcome = outcome.await.map(|backup: Option<VolumeBackup>| BackupTaskState {
-        phase: Phase::Done.into(),
-        message: String::new(),
-        backups: backup.into_iter().collect(),
-    });
+    let outcome = outcome.await.map(|backup: Option<VolumeBackup>| done(backup.into_iter().collect(), String::new()));
     // The Pods need not wait for the former data to be deleted.
     if let Ok(state) = &outcome {
         task.state.send_replace(state.clone());
@@ -80,22 +77,40 @@ async fn copy(
     node: &Node,
     task: &BackupTask,
     options: &RestoreVolumeBackup,
+    leaves_empty: bool,
     restore: &Restore,
     scratch: &Path,
-) -> Result<VolumeBackup, TaskError> {
+) -> Result<Option<VolumeBackup>, TaskError> {
     let _permit = node.restores.acquire().await;
     let (beginning, sealing, replaces) = (restore.clone(), restore.clone(), options.mode() != Mode::Fill);
     blocking(move || beginning.begin(replaces)).await?;
-    let restic = node.open(task.repository.clone(), scratch, false).await?;
-    let backup = choose(&restic, &options.backup, &options.claim_uid)?;
+    let mut restored = None;
+    if task.repository.is_some() || !leaves_empty {
+        let restic = node.open(task.repository.clone(), scratch, false).await?;
+        let backup = choose(&restic, &options.backup, &options.claim_uid)?;
+        if leaves_empty {
+            restic.read(backup).await?;
+        } else {
+            write(node, &restic, backup, restore).await?;
+        }
+        restored = Some(described(backup));
+    }
+    blocking(move || sealing.seal()).await?;
+    Ok(restored)
+}
+
+async fn write(node: &Node, restic: &Restic, backup: &Backup, restore: &Restore) -> Result<(), TaskError> {
     let target = match backup.consistency {
         Consistency::Command => restore.copy(),
         _ if backup.entry == DATA => restore.staging(),
         _ => return Err(TaskError::Refused("the backup is not that of a volume".to_owned())),
     };
-    restic.restore(backup, &target).await?;
-    blocking(move || sealing.seal()).await?;
-    Ok(described(backup))
+    let (disk, eviction) = (restore.staging(), node.runtime.eviction.lock().clone());
+    room::check(&disk, restic.bytes_to_restore(backup).await?, &eviction).await?;
+    tokio::select! {
+        restored = restic.restore(backup, &target) => Ok(restored?),
+        error = room::exhausted(&disk, &eviction) => Err(error),
+    }
 }
 
 /// Waits for the leader's word and, if data is replaced, for the Pods to stop. Returns whether it is.
@@ -112,7 +127,8 @@ async fn wait_for_turn(node: &Node, task: &Task, name: &str, path: &Path) -> Res
         {
             return Ok((lock, mode == Mode::Replace));
         }
-        task.state.send_modify(|state| state.message = obstacle.map(|it| it.message().to_owned()).unwrap_or_default());
+        let message = obstacle.map(|it| it.message().to_owned()).unwrap_or_default();
+        task.state.send_modify(|state| state.task.get_or_insert_default().message = message);
         tokio::time::sleep(POLL).await;
     }
 }

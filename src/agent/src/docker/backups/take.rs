@@ -1,4 +1,4 @@
-//! Takes one backup of a volume, and removes those that have expired.
+//! Takes one backup of a volume, and checks that the repository has all of it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Volume;
 use barque_process::errors::chain;
-use barque_proto::v1::backup_task_state::Phase;
-use barque_proto::v1::{BackupTask, BackupTaskState, LocalVolume, Presence, TakeVolumeBackup};
-use barque_restic::{Consistency, DATA, Label, Restic, Summary, expired};
+use barque_proto::v1::{BackupJobState, BackupTask, LocalVolume, Presence, TakeJob, TakeVolumeBackup, VolumeBackup};
+use barque_restic::{Consistency, DATA, Depth, Error, Label, Restic, Summary, expired};
 
 use super::commands::{self, Commands};
-use super::{Node, Task, TaskError, blocking, described};
+use super::upkeep::{damage_in, damaged};
+use super::{Node, TaskError, blocking, described, listing};
 use crate::pods::model::{Desired, claim};
-use crate::volumes::node_volumes::restore::is_as_restored;
+use crate::volumes::node_volumes::restore::{is_as_restored, receipt_of};
 use crate::volumes::node_volumes::service::{VolumeLock, place};
 use crate::volumes::{self, Source, node_local};
 
@@ -22,36 +22,38 @@ use crate::volumes::{self, Source, node_local};
 const POLL: Duration = Duration::from_millis(100);
 
 /// A Pod that has the volume.
-struct User {
-    pod: Arc<Desired>,
+pub(super) struct User {
+    pub pod: Arc<Desired>,
     volume: Volume,
-    commands: Option<Commands>,
+    pub commands: Option<Commands>,
 }
 
+/// A leader of 0.3.0 names no `job`, and leaves retention to the node.
 pub(super) async fn run(
-    node: &Node,
-    task: &Task,
-    wanted: &BackupTask,
-    options: &TakeVolumeBackup,
-) -> Result<BackupTaskState, TaskError> {
-    let begin = async { Ok((node.backups.acquire().await, node.scratch().await?)) };
-    let (_permit, scratch) = task.unless_stopped(begin).await?;
-    let outcome = task.unless_stopped(back_up(node, wanted, options, &scratch)).await;
-    node.clean_up(scratch).await;
-    outcome
-}
-
-async fn back_up(
     node: &Node,
     task: &BackupTask,
     options: &TakeVolumeBackup,
+    job: Option<&TakeJob>,
     scratch: &Path,
-) -> Result<BackupTaskState, TaskError> {
+) -> Result<BackupJobState, TaskError> {
     // Before any command of the Pod, which may lock its tables.
-    let mut restic = node.open(task.repository.clone(), scratch, true).await?;
-    let mut warnings = Vec::new();
+    let must_exist = job.is_some_and(|job| job.must_exist);
+    let mut restic = match node.open(task.repository.clone(), scratch, !must_exist).await {
+        Ok(restic) => restic,
+        Err(error) => return damage_in(&error).filter(|_| must_exist).map(damaged).ok_or(error),
+    };
+    let (mut warnings, mut predecessor_backups) = (Vec::new(), Vec::new());
     if let Err(error) = restic.renew_password().await {
         warnings.push(format!("a former recovery key still opens the repository: {}", chain(&error)));
+    }
+    if let Some(job) = job {
+        restic.set_lineage(&task.id, job.epoch, &job.parent);
+        predecessor_backups = list_predecessor(node, job, scratch).await?;
+        if job.prune_first
+            && let Err(error) = restic.prune().await
+        {
+            warnings.push(format!("the data of failed attempts was not removed: {}", chain(&error)));
+        }
     }
     let volume = task.volume.clone().unwrap_or_default();
     let mut taken = attempt(node, &mut restic, &volume, options, scratch).await;
@@ -60,39 +62,72 @@ async fn back_up(
     {
         taken = attempt(node, &mut restic, &volume, options, scratch).await;
     }
-    let summary = taken?;
-    let mut prunes = options.keep > 0;
-    if let Some(file) = unloaded_dump(node, &restic, &volume).await? {
-        prunes = false;
+    // restic uploads nothing that its index lists, so a backup succeeds even if the bucket has lost its data.
+    if job.is_some() && matches!(taken, Ok(_) | Err(TaskError::Restic(Error::Failed(_) | Error::Bucket(_)))) {
+        match restic.check(Depth::Structure).await {
+            Ok(Some(why)) => return Ok(damaged(&why)),
+            Ok(None) => {}
+            Err(error) => taken = taken.and(Err(error.into())),
+        }
+    }
+    let (summary, is_loadable) = taken?;
+    let dump = restic.backups.first().filter(|it| it.consistency == Consistency::Command).map(|it| it.entry.clone());
+    let named = job.map(|job| job.restored_file.clone()).filter(|file| commands::is_file_name(file));
+    let unloaded = unloaded_dump(node, named, dump.clone(), &volume).await?;
+    if let Some(file) = &unloaded {
         warnings.push(format!(
             "the restored file {file} may not have been loaded, so old backups are kept; load it, and then delete it"
         ));
+    } else if options.keep > 0 {
+        let old = expired(&restic.backups, &options.claim_uid, options.keep, options.keep_days);
+        let old: Vec<String> = old.into_iter().map(|backup| backup.id.clone()).collect();
+        if !old.is_empty()
+            && let Err(error) = restic.forget(&old, true).await
+        {
+            warnings.push(format!("old backups were not removed: {}", chain(&error)));
+        }
     }
-    let old = expired(&restic.backups, &options.claim_uid, options.keep, options.keep_days);
-    let old: Vec<String> = old.into_iter().filter(|_| prunes).map(|backup| backup.id.clone()).collect();
-    if !old.is_empty()
-        && let Err(error) = restic.forget(&old, true).await
-    {
-        warnings.push(format!("old backups were not removed: {}", chain(&error)));
-    }
-    let mut backups: Vec<_> = restic.backups.iter().map(described).collect();
-    if let Some(newest) = backups.first_mut() {
+    let mut state = listing(&restic, warnings.join("; "));
+    if let Some(newest) = state.task.as_mut().and_then(|task| task.backups.first_mut()) {
         newest.bytes = Some(summary.bytes);
     }
-    Ok(BackupTaskState { phase: Phase::Done.into(), message: warnings.join("; "), backups })
+    (state.dump_file, state.is_loadable) = (dump.unwrap_or_default(), is_loadable);
+    (state.has_restored_file, state.predecessor_backups) = (unloaded.is_some(), predecessor_backups);
+    Ok(state)
+}
+
+async fn list_predecessor(node: &Node, job: &TakeJob, scratch: &Path) -> Result<Vec<VolumeBackup>, TaskError> {
+    let Some(repository) = job.predecessor.clone() else { return Ok(Vec::new()) };
+    match node.open(Some(repository), scratch, false).await {
+        Ok(restic) => Ok(restic.backups.iter().map(described).collect()),
+        // A password that this cluster does not know is that of an original which has gone on.
+        Err(TaskError::Restic(Error::NoRepository | Error::WrongPassword)) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 /// A command's output that a restore has put into the volume, while it is untouched. A database that has started
 /// empty beside it gives good-looking backups, which would push out those with the data.
-async fn unloaded_dump(node: &Node, restic: &Restic, volume: &LocalVolume) -> Result<Option<String>, TaskError> {
-    let newest = restic.backups.first().filter(|it| it.consistency == Consistency::Command && !volume.path.is_empty());
-    let Some(file) = newest.map(|backup| backup.entry.clone()) else { return Ok(None) };
+///
+/// The leader has `named` it if it knows of the restore. That counts also after a move, which leaves the receipt behind.
+async fn unloaded_dump(
+    node: &Node,
+    named: Option<String>,
+    dump: Option<String>,
+    volume: &LocalVolume,
+) -> Result<Option<String>, TaskError> {
+    let is_named = named.is_some();
+    let Some(file) = named.or(dump).filter(|_| !volume.path.is_empty()) else { return Ok(None) };
     let path = place(node.data_dir(), volume)?;
-    Ok(blocking(move || Ok(is_as_restored(&path, &file)?.then_some(file))).await?)
+    let find = move || {
+        let has_moved = is_named && !receipt_of(&path).try_exists()? && path.join(&file).symlink_metadata().is_ok();
+        Ok((has_moved || is_as_restored(&path, &file)?).then_some(file))
+    };
+    Ok(blocking(find).await?)
 }
 
 /// The Pod that has not ended and has the volume; of several, one that names commands.
-fn user_of(node: &Node, name: &str) -> Result<Option<User>, TaskError> {
+pub(super) fn user_of(node: &Node, name: &str) -> Result<Option<User>, TaskError> {
     let pods: Vec<Arc<Desired>> =
         node.runtime.workers.lock().values().map(|it| Arc::clone(&it.desired.borrow())).collect();
     let mut found = None;
@@ -110,16 +145,18 @@ fn user_of(node: &Node, name: &str) -> Result<Option<User>, TaskError> {
     Ok(found)
 }
 
+/// Also returns whether the Pod names a restore command.
 async fn attempt(
     node: &Node,
     restic: &mut Restic,
     volume: &LocalVolume,
     options: &TakeVolumeBackup,
     scratch: &Path,
-) -> Result<Summary, TaskError> {
+) -> Result<(Summary, bool), TaskError> {
     let (engine, is_local) = (&node.runtime.shared.engine, !volume.path.is_empty());
     let user = user_of(node, &volume.name)?;
     let commands = user.as_ref().and_then(|user| Some((user.commands.as_ref()?, &user.pod)));
+    let commands = commands.filter(|(commands, _)| commands.shape_backups());
     let consistency = match commands {
         Some((commands, _)) if commands.output.is_some() => Consistency::Command,
         Some(_) => Consistency::Hooks,
@@ -161,7 +198,7 @@ async fn attempt(
         return Err(TaskError::Refused(restic.discard(&summary, chain(&error)).await));
     }
     unmounted?;
-    Ok(summary)
+    Ok((summary, commands.is_some_and(|(commands, _)| commands.load.is_some())))
 }
 
 /// Completes when the backup must stop: it would be less consistent than it says, or keep a volume attached.

@@ -52,6 +52,7 @@ impl Manager {
     /// Measures once, so that the first Pod is admitted and `node` announced with the true conditions.
     pub async fn new(runtime: &Arc<DockerRuntime>, options: &Options, info: &SystemInfo, node: &mut Node) -> Arc<Self> {
         let engine_dirs = info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
+        runtime.eviction.lock().clone_from(&options.eviction);
         let manager = Self {
             runtime: Arc::clone(runtime),
             options: options.clone(),

@@ -19,7 +19,7 @@ use crate::volumes::{make_private, node_local};
 
 const STAGING: &str = "restoring";
 
-pub(super) fn receipt_of(volume: &Path) -> PathBuf {
+pub(crate) fn receipt_of(volume: &Path) -> PathBuf {
     sibling(volume, "restored")
 }
 

@@ -4,7 +4,7 @@
 //! and lasts as long as its old one, so an interrupted command finds the rest of its work again.
 
 use barque_admin::remote::{Remote, RemoteError};
-use barque_admin::volume_backups::VolumeBackup;
+use barque_admin::volume_backups::{ClaimBackups, VolumeBackup};
 use barque_api::volume_restore::{Phase, Restore};
 use barque_api::{Object, node_volumes};
 use barque_operations::volume::VolumeError;
@@ -26,7 +26,7 @@ pub struct AbandonArgs {
     /// Confirm that the machine is off, and that the data may be lost. Without it, only list what would be deleted.
     #[arg(long, short)]
     yes: bool,
-    /// Keep each claim that has a backup, and restore its newest on the node that gets its next Pod.
+    /// Keep each claim that has a backup, and restore its current one on the node that gets its next Pod.
     #[arg(long)]
     restore: bool,
 }
@@ -38,6 +38,7 @@ struct Loss {
     /// Those on the dead node.
     pods: Vec<Object>,
     backup: Option<VolumeBackup>,
+    listed: ClaimBackups,
 }
 
 impl Loss {
@@ -47,11 +48,22 @@ impl Loss {
 
     /// The cluster was restored, or the volume is being filled: the bucket may have a backup that is not listed.
     fn may_have_other(&self) -> bool {
-        Restore::of(&self.volume).is_some_and(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling))
+        let is_settled = self.backup.is_some() && self.listed.lineage.as_ref().is_some_and(|it| !it.is_provisional);
+        !is_settled && self.unfinished().is_some()
+    }
+
+    fn unfinished(&self) -> Option<Restore> {
+        Restore::of(&self.volume).filter(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling))
+    }
+
+    /// It holds no data, and its Pods need it.
+    fn is_empty(&self) -> bool {
+        self.listed.lineage.as_ref().is_some_and(|it| it.is_anchor)
+            || self.unfinished().is_some_and(|it| it.repository.is_empty())
     }
 
     fn is_restorable(&self) -> bool {
-        self.backup.is_some() || self.may_have_other()
+        self.backup.is_some() || self.may_have_other() || self.is_empty()
     }
 
     fn pod_names(&self) -> Vec<&str> {
@@ -94,9 +106,18 @@ async fn find_losses(remote: &Remote, node: &str) -> Result<Vec<Loss>, VolumeErr
         if let Some(claim) = claim {
             let pods: Vec<Object> = pods.iter().filter(|pod| mounts(pod, &claim)).cloned().collect();
             let of_claim = backups.items.iter().find(|item| item.claim_uid.as_deref() == Some(uid));
-            let backup = of_claim.and_then(|item| item.newest()).cloned();
+            let listed = of_claim.cloned().unwrap_or_default();
+            // A restore that has not come to an end goes on with the backup that it has named.
+            let begun = listed
+                .restore
+                .as_ref()
+                .filter(|it| it.of_claim.is_none() && matches!(it.phase, Phase::Awaiting | Phase::Filling));
+            let mut known =
+                backups.items.iter().filter(|item| item.namespace == namespace).flat_map(|item| &item.backups);
+            let named = begun.and_then(|restore| known.find(|it| restore.backup.as_ref() == Some(&it.id)));
+            let backup = named.or(listed.current()).cloned();
             if !is_unplaced(&volume) || !pods.is_empty() {
-                losses.push(Loss { claim, volume, pods, backup });
+                losses.push(Loss { claim, volume, pods, backup, listed });
             }
         }
     }
@@ -135,6 +156,9 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
     if args.restore || losses.iter().any(Loss::is_restorable) {
         let line = |loss: &Loss| {
             let backup = match (loss.backup.as_ref().map(backups::describe), loss.may_have_other()) {
+                _ if loss.is_empty() => {
+                    "none is needed; it is created empty, and any bind mounts start anew".to_owned()
+                }
                 (Some(known), true) => format!("{known}; or a newer one in the bucket"),
                 (Some(known), false) => known,
                 (None, true) => "the newest in the bucket".to_owned(),
@@ -148,6 +172,10 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
             "With --restore they would go back to their last backups"
         };
         output.note(format!("{verb}:\n{}", losses.iter().map(line).collect::<String>()));
+        losses
+            .iter()
+            .filter_map(|loss| backups::passed_over(&loss.listed))
+            .for_each(|it| output.note(format!("Note: {it}")));
     }
     if !args.yes {
         return Err(VolumeError::Unconfirmed);
@@ -155,7 +183,8 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
     for loss in losses.iter().filter(|loss| node_volumes::node(&loss.volume).is_some()) {
         let claim = &loss.claim;
         if args.restore && loss.is_restorable() {
-            restore::request(remote, claim.namespace(), claim.name(), "", true).await?;
+            let shown = loss.backup.as_ref().filter(|_| !loss.may_have_other() && !loss.is_empty());
+            restore::request(remote, claim.namespace(), claim.name(), shown.map_or("", |it| &it.id), true).await?;
         } else {
             delete(remote, &claim_path(claim.namespace(), claim.name()), claim, None).await?;
         }

@@ -1,8 +1,8 @@
-//! `barque volume backups`, `backup`, `dump` and `forget`.
+//! `barque volume backups`, `backup` and `dump`.
 
 use barque_admin::remote::Remote;
-use barque_admin::routes::{DeleteVolumeBackups, DumpVolumeBackup};
-use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList, VolumeBackup};
+use barque_admin::routes::DumpVolumeBackup;
+use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList, VolumeBackup, age};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_operations::volume::VolumeError;
@@ -47,7 +47,7 @@ pub struct ClaimsArgs {
 }
 
 impl ClaimsArgs {
-    async fn list(&self, remote: &Remote) -> Result<ClaimBackupsList, VolumeError> {
+    pub async fn list(&self, remote: &Remote) -> Result<ClaimBackupsList, VolumeError> {
         let namespace = if self.all_namespaces { "" } else { self.namespace.as_deref().unwrap_or(remote.namespace()) };
         let list = fetch(remote, namespace, self.claim.as_deref().unwrap_or_default()).await?;
         match self.claim.as_ref().filter(|_| list.items.is_empty()) {
@@ -61,21 +61,12 @@ impl ClaimsArgs {
 pub struct DumpArgs {
     #[command(flatten)]
     claim: ClaimArgs,
-    /// The backup's id; by default the claim's newest.
+    /// The backup's id; by default the claim's current one.
     #[arg(long, value_name = "ID", value_parser = object_name)]
     backup: Option<String>,
 }
 
-#[derive(Debug, Args)]
-pub struct ForgetArgs {
-    #[command(flatten)]
-    claim: ClaimArgs,
-    /// Confirm. Without it, only say what would be deleted.
-    #[arg(long, short)]
-    yes: bool,
-}
-
-/// A backup of the namespace by its id, or the claim's newest. Returns its owner too.
+/// A backup of the namespace by its id, or the claim's current one. Returns its owner too.
 pub fn choose<'a>(
     list: &'a ClaimBackupsList,
     claim: &str,
@@ -88,15 +79,53 @@ pub fn choose<'a>(
     }
     let of_item = |item: &'a ClaimBackups| match id {
         Some(id) => item.backups.iter().find(|backup| backup.id == id),
-        None => item.newest(),
+        None => item.current(),
     };
     let found = items.into_iter().filter_map(|item| Some((item, of_item(item)?))).max_by_key(|(_, backup)| backup.time);
-    found.ok_or_else(|| VolumeError::NoBackup(id.map_or_else(|| format!("of claim {claim}"), str::to_owned)))
+    let (item, backup) =
+        found.ok_or_else(|| VolumeError::NoBackup(id.map_or_else(|| format!("of claim {claim}"), str::to_owned)))?;
+    // A claim's current backup may be that of another, which it was restored from.
+    Ok((list.items.iter().find(|it| it.backups.iter().any(|it| it.id == backup.id)).unwrap_or(item), backup))
+}
+
+fn with_notes(backup: &VolumeBackup) -> String {
+    let notes = if backup.notes().is_empty() { String::new() } else { format!(" ({})", backup.notes().join(", ")) };
+    format!("{}, {}{notes}", backup.id, backup.ago(World::system().now().as_second()))
 }
 
 /// As in `3f9c01d7, 5 min old: the files, while no Pod used them`.
 pub fn describe(backup: &VolumeBackup) -> String {
-    format!("{}, {}: {}", backup.id, backup.ago(World::system().now().as_second()), backup.explanation())
+    format!("{}: {}", with_notes(backup), backup.explanation())
+}
+
+/// Names a claim's newest backup, if that is not its current one.
+pub fn passed_over(item: &ClaimBackups) -> Option<String> {
+    let newest = item.newest().filter(|newest| item.current().is_none_or(|current| current.id != newest.id))?;
+    Some(format!(
+        "{}/{}: its newest backup is restored only by its id: {}",
+        item.namespace,
+        item.claim,
+        with_notes(newest)
+    ))
+}
+
+/// Says that for a command that names no backup.
+pub fn note_passed_over(list: &ClaimBackupsList, claim: &str, id: Option<&str>) {
+    for line in list.items.iter().filter(|item| item.claim == claim && id.is_none()).filter_map(passed_over) {
+        barque_process::errln!("Note: {line}");
+    }
+}
+
+/// A backup that is newer than the last verification shares most of its data with those that were read.
+fn verified(item: &ClaimBackups, backup: Option<&VolumeBackup>, now: i64) -> String {
+    let Some((own, of_claim)) = backup.and_then(|it| it.lineage.as_ref()).zip(item.lineage.as_ref()) else {
+        return "-".to_owned();
+    };
+    match (own.verified, of_claim.verified.filter(|_| own.folder == of_claim.folder)) {
+        (Some(time), _) => format!("{} ago", age(time, now)),
+        (None, Some(time)) => format!("earlier ones {} ago", age(time, now)),
+        (None, None) => "no".to_owned(),
+    }
 }
 
 pub async fn list(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<(), VolumeError> {
@@ -105,15 +134,17 @@ pub async fn list(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<
     Ok(())
 }
 
-/// Each backup of one claim, or the newest of each claim.
+/// Each backup of one claim, or the current one of each claim.
 fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
     let mut rows = vec![
-        ["NAMESPACE", "CLAIM", "BACKUP", "TAKEN", "AGE", "SIZE", "CONSISTENCY", "NOTE"].map(str::to_owned).to_vec(),
+        ["NAMESPACE", "CLAIM", "BACKUP", "TAKEN", "AGE", "SIZE", "CONSISTENCY", "NOTE", "VERIFIED"]
+            .map(str::to_owned)
+            .to_vec(),
     ];
     let mut notes = Vec::new();
     for item in &list.items {
         let shown: Vec<&VolumeBackup> =
-            if is_single { item.backups.iter().collect() } else { item.newest().into_iter().collect() };
+            if is_single { item.backups.iter().collect() } else { item.current().into_iter().collect() };
         for backup in shown.iter().copied().map(Some).chain(shown.is_empty().then_some(None)) {
             let note = match (&item.claim_uid, backup) {
                 (None, _) => "deleted claim",
@@ -121,6 +152,10 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
                 _ if item.every_minutes.is_none() => "not scheduled",
                 _ => "",
             };
+            let is_current = is_single && backup.zip(item.current()).is_some_and(|(a, b)| a.id == b.id);
+            let mut words = vec![note, if is_current { "current" } else { "" }];
+            words.extend(backup.into_iter().flat_map(VolumeBackup::notes).map(String::as_str));
+            words.retain(|word| !word.is_empty());
             let cells = backup.map_or_else(
                 || ["-"; 5].map(str::to_owned),
                 |backup| {
@@ -133,18 +168,24 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
                 [item.namespace.clone(), item.claim.clone()]
                     .into_iter()
                     .chain(cells)
-                    .chain([note.to_owned()])
+                    .chain([words.join(", "), verified(item, backup, now)])
                     .collect(),
             );
         }
         notes.extend(item.problem.as_ref().map(|problem| format!("{}/{}: {problem}", item.namespace, item.claim)));
+        notes.extend(item.lineage.as_ref().and_then(|it| it.remedy.as_ref()).map(|remedy| format!("  Fix: {remedy}")));
+        notes.extend(passed_over(item).filter(|_| !is_single));
     }
-    let mut all = list.items.iter().filter_map(|item| item.newest());
+    let mut all = list.items.iter().filter_map(|item| item.current());
     notes.extend(
         all.find(|backup| backup.consistency == "live").map(|backup| format!("live: {}.", backup.explanation())),
     );
     if is_single {
         notes.extend(list.items.iter().map(|item| format!("Repository: {}", item.repository)));
+        let folder = |item: &ClaimBackups| {
+            Some(item.current()?.lineage.as_ref()?.folder.clone()).filter(|it| *it != item.repository)
+        };
+        notes.extend(list.items.iter().filter_map(folder).map(|it| format!("Folder of the current backup: {it}")));
     }
     notes
         .extend((!list.enabled).then(|| {
@@ -167,6 +208,7 @@ pub async fn take(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<
 pub async fn dump(remote: &Remote, args: &DumpArgs) -> Result<(), VolumeError> {
     let (namespace, claim) = (args.claim.namespace(remote), args.claim.claim.clone());
     let list = fetch(remote, &namespace, "").await?;
+    note_passed_over(&list, &claim, args.backup.as_deref());
     let backup = choose(&list, &claim, args.backup.as_deref())?.1.id.clone();
     let (mut response, mut stdout) =
         (remote.stream(DumpVolumeBackup { namespace, claim, backup }).await?, tokio::io::stdout());
@@ -174,24 +216,4 @@ pub async fn dump(remote: &Remote, args: &DumpArgs) -> Result<(), VolumeError> {
         stdout.write_all(&chunk).await.map_err(|_| VolumeError::Incomplete)?;
     }
     stdout.flush().await.map_err(|_| VolumeError::Incomplete)
-}
-
-pub async fn forget(remote: &Remote, args: &ForgetArgs, output: Output) -> Result<(), VolumeError> {
-    let (namespace, claim) = (args.claim.namespace(remote), &args.claim.claim);
-    let items = fetch(remote, &namespace, claim).await?.items;
-    if items.is_empty() {
-        return Err(VolumeError::NoBackup(format!("of claim {namespace}/{claim}")));
-    }
-    let count: usize = items.iter().map(|item| item.backups.len()).sum();
-    if !args.yes {
-        return Err(VolumeError::UnconfirmedDeletion(count));
-    }
-    for item in &items {
-        let id = item.repository.rsplit('/').next().unwrap_or_default();
-        let request = || DeleteVolumeBackups { namespace: namespace.clone(), claim: claim.clone(), id: id.to_owned() };
-        while !remote.call_with(request(), barque_admin::call::Options::LONG).await?.body.done {}
-    }
-    let result = json!({"namespace": namespace, "claim": claim, "deleted": count});
-    output.print(&result, format!("Deleted the {count} backups of claim {namespace}/{claim}."));
-    Ok(())
 }

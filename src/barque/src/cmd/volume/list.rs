@@ -38,7 +38,8 @@ pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(),
     let mut json = json!(list);
     for (index, item) in list.items.iter().enumerate() {
         if let Some(claim) = of_volume(&backups, item) {
-            json["items"][index]["backup"] = json!({"newest": claim.newest(), "problem": claim.problem});
+            json["items"][index]["backup"] =
+                json!({"newest": claim.newest(), "current": claim.current(), "problem": claim.problem});
         }
     }
     output.print(&json, text(&list.items, &backups).trim_end().to_owned() + &others);
@@ -81,7 +82,7 @@ fn text(items: &[VolumeReport], backups: &ClaimBackupsList) -> String {
             item.status.clone(),
         ];
         let claim = of_volume(backups, item);
-        row.extend(backups.enabled.then(|| match claim.map(|claim| (claim.newest(), claim.every_minutes)) {
+        row.extend(backups.enabled.then(|| match claim.map(|claim| (claim.current(), claim.every_minutes)) {
             Some((Some(newest), _)) => {
                 format!("{} ({})", newest.age(World::system().now().as_second()), newest.consistency)
             }

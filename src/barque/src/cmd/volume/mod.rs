@@ -2,8 +2,10 @@
 
 mod abandon;
 mod backups;
+mod forget;
 mod list;
 mod restore;
+mod review;
 
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_api::node_volumes;
@@ -33,7 +35,7 @@ enum VolumeAction {
     Move(MoveArgs),
     /// Delete the claims of a dead node, so that StatefulSets recreate them empty elsewhere.
     Abandon(abandon::AbandonArgs),
-    /// List the newest backup of each claim, or all of one.
+    /// List the backup that each claim would be restored from, or all of one.
     Backups(backups::ClaimsArgs),
     /// Back claims up now, and wait for that.
     Backup(backups::ClaimsArgs),
@@ -42,7 +44,11 @@ enum VolumeAction {
     /// Print a backup: the output of the Pod's command, or the files as a tar archive.
     Dump(backups::DumpArgs),
     /// Delete all backups of a claim from the bucket.
-    Forget(backups::ForgetArgs),
+    Forget(forget::ForgetArgs),
+    /// Read all data of the claims' backups back, and wait for that.
+    Verify(backups::ClaimsArgs),
+    /// Declare a claim's present data right, as after its backups have shrunk.
+    Accept(review::AcceptArgs),
 }
 
 #[derive(Debug, Args)]
@@ -82,7 +88,9 @@ pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<()
         VolumeAction::Backup(args) => backups::take(&remote, &args, output).await,
         VolumeAction::Restore(args) => restore::run(&remote, &args, output).await,
         VolumeAction::Dump(args) => backups::dump(&remote, &args).await,
-        VolumeAction::Forget(args) => backups::forget(&remote, &args, output).await,
+        VolumeAction::Forget(args) => forget::run(&remote, &args, output).await,
+        VolumeAction::Verify(args) => review::verify(&remote, &args, output).await,
+        VolumeAction::Accept(args) => review::accept(&remote, &args, output).await,
     }
 }
 

@@ -17,12 +17,16 @@ use crate::cmd::output::Output;
 
 /// For the leader to make a new claim's volume.
 const BINDING_POLLS: usize = 150;
+/// For a controller to replace the Pod that a restore has deleted.
+const POD_POLLS: usize = 25;
+/// A database may need a few attempts to accept connections.
+const LOAD_ATTEMPTS: u32 = 3;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     #[command(flatten)]
     claim: ClaimArgs,
-    /// The backup's id; by default the claim's newest.
+    /// The backup's id; by default the claim's current one.
     #[arg(long, value_name = "ID", value_parser = object_name)]
     backup: Option<String>,
     /// Restore into a new node-local claim with this name, and leave the claim as it is.
@@ -62,6 +66,7 @@ pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<
         return Ok(());
     }
     let list = claim_backups::fetch(remote, &namespace, "").await?;
+    backups::note_passed_over(&list, claim, args.backup.as_deref());
     let (owner, backup) = backups::choose(&list, claim, args.backup.as_deref())?;
     output.note(format!("Backup of claim {namespace}/{}: {}", owner.claim, backups::describe(backup)));
     let target = args.to.as_ref().unwrap_or(claim);
@@ -74,10 +79,32 @@ pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<
     } else {
         return Err(VolumeError::UnconfirmedRestore);
     };
+    if is_done && args.to.is_none() && backup.consistency == "command" {
+        wait_for_load(remote, &namespace, claim, output).await?;
+    }
     let state = if is_done { "has" } else { "gets, before its next Pod starts," };
     let result = json!({"namespace": namespace, "claim": target, "backup": backup, "restored": is_done});
     output.print(&result, format!("Claim {namespace}/{target} {state} the data of backup {}.", backup.id));
     Ok(())
+}
+
+/// Follows the load of a dump by the claim's Pod, or says that none has happened.
+async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Output) -> Result<(), VolumeError> {
+    let (mut without_pod, mut has_begun) = (0..POD_POLLS, false);
+    loop {
+        let found = claim_backups::poll(remote, namespace, claim).await?;
+        let Some(lineage) = found.lineage else { return Ok(()) };
+        if lineage.load_failures >= LOAD_ATTEMPTS {
+            return Err(VolumeError::Step(format!("{}. It is tried again", found.problem.unwrap_or_default())));
+        }
+        if lineage.has_loader && !std::mem::replace(&mut has_begun, true) {
+            output.note("Loading the dump once its Pod runs; this goes on if the command is interrupted");
+        }
+        if lineage.loading.is_none() || (!lineage.has_loader && without_pod.next().is_none()) {
+            found.problem.iter().for_each(|problem| output.note(format!("Warning: {problem}")));
+            return Ok(());
+        }
+    }
 }
 
 /// With the user's own rights, as `kubectl create` would.

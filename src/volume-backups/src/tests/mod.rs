@@ -1,8 +1,13 @@
 //! Snapshots in; tasks, steps and findings out.
 
-use barque_api::Object;
+mod lines;
+mod plans;
+mod properties;
+mod site;
+
 use barque_api::node_volumes::{self, DIRECTORY, NODE, UNUSED};
 use barque_api::volume_restore::{BACKUP, NODE_LABEL, Phase, RESTORE, Restore};
+use barque_api::{Object, volume_dumps};
 use barque_config::VolumeBackupsConfig;
 use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupTaskState, Presence, VolumeBackup};
@@ -10,12 +15,15 @@ use barque_store::{Draft, Key, Op, Snapshot};
 use serde_json::{Value, json};
 
 use crate::claims::{self, CLAIMS, Claim, VOLUMES};
+use crate::lineage::{Entry, Lineage};
+use crate::placement::Decision;
 use crate::record::RECORDS;
 use crate::{findings, restores, schedule};
 
 const NOW: i64 = 1_800_000_000;
 const HOUR: i64 = 3_600;
 
+#[derive(Clone)]
 struct Cluster {
     snapshot: Snapshot,
     config: VolumeBackupsConfig,
@@ -28,10 +36,11 @@ impl Cluster {
     fn new() -> Self {
         let mut cluster =
             Self { snapshot: Snapshot::default(), config: VolumeBackupsConfig::default(), others: Vec::new() };
-        cluster.config.enabled = true;
+        (cluster.config.enabled, cluster.config.verify_every_minutes) = (true, Some(0));
+        cluster.snapshot.stage(&barque_backup::History::default().put());
         cluster.put("namespaces", "", "ns", json!({}));
         for name in ["a", "b"] {
-            let metadata = json!({"labels": {NODE_LABEL: "true"}, "annotations": {DIRECTORY: "/v"}});
+            let metadata = json!({"labels": {NODE_LABEL: "true", volume_dumps::NODE_LABEL: "true"}, "annotations": {DIRECTORY: "/v"}});
             cluster.put(
                 "nodes",
                 "",
@@ -48,6 +57,20 @@ impl Cluster {
         metadata["uid"] = json!(metadata["uid"].as_str().unwrap_or(name));
         self.snapshot
             .stage(&Op::Put(Key::new(resource, namespace, name), Draft::encode(&Object::from_value(value).unwrap())));
+    }
+
+    fn edit(&mut self, resource: &str, namespace: &str, name: &str, edit: impl FnOnce(&mut Value)) {
+        let mut value = json!(self.snapshot.find(resource, namespace, name).unwrap().object().0);
+        edit(&mut value);
+        self.put(resource, namespace, name, value);
+    }
+
+    fn set_volume(&mut self, volume: Object) {
+        self.put(VOLUMES, "", volume.name(), json!(volume.0));
+    }
+
+    fn save(&mut self, before: &Claim, next: &Claim) {
+        next.writes(before).iter().for_each(|op| self.snapshot.stage(op));
     }
 
     /// A bound claim, with its own annotations and those of its volume.
@@ -76,8 +99,8 @@ impl Cluster {
     /// Schedules, and returns the tasks that there are then.
     fn tasks(&mut self, now: i64) -> String {
         let all = self.all();
-        for (index, record) in schedule::changes(&self.snapshot, &all, self.config.concurrency, now, String::new) {
-            self.snapshot.stage(&RECORDS.put(&all[index].repository, &record));
+        for (index, next) in schedule::changes(&self.snapshot, &all, self.config.concurrency, now, String::new) {
+            self.save(&all[index], &next);
         }
         let task = |claim: &Claim| Some(format!("{}@{}", claim.name(), claim.record.task.as_ref()?.node));
         self.all().iter().filter_map(task).collect::<Vec<_>>().join(" ")
@@ -86,11 +109,16 @@ impl Cluster {
     fn end_tasks(&mut self, failure: Option<&str>) {
         for claim in self.all() {
             let Some(task) = &claim.record.task else { continue };
-            let backup =
-                VolumeBackup { time: task.started, claim_uid: task.claim_uid.clone(), ..VolumeBackup::default() };
-            let record =
-                failure.map_or_else(|| claim.record.succeeded(vec![backup], ""), |why| claim.record.failed(why));
-            self.snapshot.stage(&RECORDS.put(&claim.repository, &record));
+            let (mut next, mut entry) = (claim.clone(), Entry::default());
+            (entry.backup.id, entry.backup.time) = (task.started.to_string(), task.started);
+            entry.backup.claim_uid.clone_from(&task.claim_uid);
+            if let Some(why) = failure {
+                next.record = claim.record.failed(why);
+            } else {
+                next.state.lineage.append(entry, 0);
+                next.finish_backup();
+            }
+            self.save(&claim, &next);
         }
     }
 
@@ -99,9 +127,10 @@ impl Cluster {
     }
 
     fn advance(&mut self, presence: Option<Presence>) -> (Option<Phase>, Option<String>) {
-        let obstacle = restores::against_refilling(&self.others);
-        if let Some(volume) = restores::advanced(&self.snapshot, &self.all()[0], presence, obstacle) {
-            self.put(VOLUMES, "", "data", Value::Object(volume.0));
+        let (all, decision) =
+            (self.all(), restores::against_refilling(&self.others).map_or(Decision::Scheduler, Decision::Wait));
+        if let Some(volume) = restores::advanced(&self.snapshot, &all, &all[0], presence, decision) {
+            self.set_volume(volume);
         }
         let claim = self.all().remove(0);
         (claim.restore().map(|it| it.phase), node_volumes::node(&claim.volume.unwrap()).map(str::to_owned))
@@ -234,27 +263,6 @@ fn the_backups_of_deleted_claims_are_charged_to_their_namespace() {
     assert!(cluster.problems(NOW + HOUR).contains("deleted claims have left 1 backups"));
     cluster.snapshot.stage(&Op::Delete(Key::new(CLAIMS, "ns", "new")));
     assert_eq!(cluster.all().iter().map(Claim::is_obsolete).collect::<Vec<_>>(), [false, false, true]);
-}
-
-#[test]
-fn a_backup_that_a_restored_cluster_never_saw_is_named_and_not_pruned() {
-    let mut cluster = Cluster::new();
-    cluster.claim("data", json!({}), json!({}));
-    let metadata = json!({"creationTimestamp": "2027-01-15T08:00:00Z", "annotations": {NODE: "a"}});
-    cluster.put(VOLUMES, "", "data", json!({"metadata": metadata, "spec": {"claimRef": {"uid": "data"}}}));
-    let backup =
-        |id: &str, time| VolumeBackup { id: id.into(), time, claim_uid: "data".into(), ..VolumeBackup::default() };
-    let mut step = |change: &dyn Fn(&Claim) -> crate::record::Record| {
-        let claim = cluster.all().remove(0);
-        cluster.snapshot.stage(&RECORDS.put(&claim.repository, &change(&claim)));
-        (cluster.all()[0].keep(), cluster.problems(NOW + 60))
-    };
-    assert_eq!(step(&|claim| claim.record.clone()).0, 0);
-    let (keep, problem) = step(&|claim| claim.backed_up(vec![backup("empty", NOW + 60), backup("full", NOW - 60)], ""));
-    assert!(keep == 0 && problem.contains("the bucket has the earlier backup full"), "{problem}");
-    assert_eq!(step(&|claim| claim.record.after_restore("1", vec![backup("full", NOW - 60)])), (24, String::new()));
-    let (_, problem) = step(&|claim| claim.backed_up(vec![backup("only", NOW + 60)], ""));
-    assert_eq!(problem, "claim ns/data: the bucket has lost its 2 earlier backups");
 }
 
 #[test]

@@ -1,19 +1,20 @@
 //! `/barque/v1/volume-backups`. A user needs the rights that would do the same to the claim by other means.
 
+mod forget;
+
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use barque_admin::routes::{
-    CancelVolumeRestore, DeleteVolumeBackups, DumpVolumeBackup, ListVolumeBackups, RestoreVolume, TakeVolumeBackup,
+    AcceptVolumeBackups, CancelVolumeRestore, DumpVolumeBackup, ListVolumeBackups, RestoreVolume, TakeVolumeBackup,
+    VerifyVolumeBackups,
 };
-use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted};
+use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList};
 use barque_api::volume_restore::{Phase, Restore};
 use barque_api::{Object, Reason, StatusError, node_volumes, volume_move};
 use barque_apiserver::http::is_cluster_admin;
 use barque_apiserver::pipeline::{Door, attributes, judge};
 use barque_apiserver::{Consistency, OwnAnswer, RequestContext, User};
-use barque_backup::Bucket;
 use barque_master::records;
 use barque_process::errors::chain;
 use barque_proto::v1::DumpBackupRequest;
@@ -21,18 +22,14 @@ use barque_proto::v1::agent_backups_client::AgentBackupsClient;
 use barque_runtime::fencing::is_ready;
 use barque_store::{Op, Snapshot};
 use futures::StreamExt as _;
-use tokio::time::Instant;
 use tracing::info;
 
 use crate::claims::{self, CLAIMS, Claim, VOLUMES};
-use crate::findings::view;
-use crate::record::{RECORDS, Record};
-use crate::{VolumeBackups, restores};
+use crate::lineage::{Entry, Location, Unloaded};
+use crate::{VolumeBackups, loads, restores, verification, view};
 
 /// For a write that conflicts with the leader's.
 const WRITE_ATTEMPTS: usize = 10;
-/// One request deletes objects for about this long.
-const DELETE_SLICE: Duration = Duration::from_secs(5);
 
 fn refused(why: impl Into<String>) -> StatusError {
     StatusError::bad_request(why.into())
@@ -55,9 +52,10 @@ impl Scope {
         found.ok_or_else(|| StatusError::new(Reason::NotFound, format!("there is no claim {name:?}")))
     }
 
-    /// The repository that has a backup.
-    fn source(&self, id: &str) -> Result<&Claim, StatusError> {
-        let found = self.claims.iter().find(|claim| claim.record.backups.iter().any(|backup| backup.id == id));
+    /// A backup, and the claim that has it or else was restored from it.
+    fn source(&self, id: &str) -> Result<(&Claim, &Entry), StatusError> {
+        let all = self.claims.iter().filter_map(|claim| Some((claim, claim.state.lineage.find(id)?)));
+        let found = all.min_by_key(|(_, entry)| entry.owner.is_some());
         found.ok_or_else(|| StatusError::new(Reason::NotFound, format!("the namespace has no backup {id:?}")))
     }
 }
@@ -84,11 +82,41 @@ impl VolumeBackups {
     }
 
     /// False if the record has changed since the snapshot.
-    async fn commit(&self, snapshot: &Snapshot, name: &str, op: Op) -> Result<bool, StatusError> {
-        let unchanged = vec![RECORDS.unchanged(snapshot, name)];
-        records::commit(&self.store, self.pipeline.world(), unchanged, vec![op])
+    async fn commit(&self, snapshot: &Snapshot, claim: &Claim, ops: Vec<Op>) -> Result<bool, StatusError> {
+        records::commit(&self.store, self.pipeline.world(), claim.unchanged(snapshot), ops)
             .await
             .map_err(|error| unavailable(&error))
+    }
+
+    /// Right after a restore of the cluster, the records are still those of the former epoch.
+    fn check_inherited(&self, claim: &Claim) -> Result<(), StatusError> {
+        if claim.epoch() == self.store.epoch().0 && claim.has_inherited() {
+            return Ok(());
+        }
+        let why = claim.state.catalog_failure.as_deref().unwrap_or("try again");
+        Err(StatusError::new(
+            Reason::Conflict,
+            format!("the restored cluster has not read the claim's catalog yet: {why}"),
+        ))
+    }
+
+    /// Changes a claim's records with the right to `verb` it. Returns it as it was, and as it is.
+    async fn change(
+        &self,
+        user: &User,
+        [verb, namespace, name]: [&str; 3],
+        edit: impl Fn(&Scope, &mut Claim) -> Result<(), StatusError>,
+    ) -> Result<[ClaimBackups; 2], StatusError> {
+        for _ in 0..WRITE_ATTEMPTS {
+            let scope = self.scope(user, namespace, &[(verb, CLAIMS, name)]).await?;
+            let claim = scope.claim(name)?;
+            let mut next = claim.clone();
+            edit(&scope, &mut next)?;
+            if !next.differs_from(claim) || self.commit(&scope.snapshot, claim, next.writes(claim)).await? {
+                return Ok([claim, &next].map(|claim| view::claim(&scope.snapshot, claim, self.now())));
+            }
+        }
+        Err(StatusError::new(Reason::Conflict, "the claim's backups keep changing; try again"))
     }
 
     async fn update(&self, volume: Object) -> Result<(), StatusError> {
@@ -101,14 +129,13 @@ impl VolumeBackups {
         let scope = self.scope(user, &request.namespace, &[("list", CLAIMS, "")]).await?;
         let (mut list, now) = (ClaimBackupsList::default(), self.now());
         let named = scope.claims.iter().filter(|claim| request.claim.is_empty() || claim.name() == request.claim);
-        (list.enabled, list.items) = (self.config.volumes.enabled, named.map(|claim| view(claim, now)).collect());
+        (list.enabled, list.items) =
+            (self.config.volumes.enabled, named.map(|claim| view::claim(&scope.snapshot, claim, now)).collect());
         Ok(list)
     }
 
     pub(crate) async fn take(&self, user: &User, request: TakeVolumeBackup) -> Result<ClaimBackups, StatusError> {
-        for _ in 0..WRITE_ATTEMPTS {
-            let scope = self.scope(user, &request.namespace, &[("update", CLAIMS, &request.claim)]).await?;
-            let claim = scope.claim(&request.claim)?;
+        let ask = |scope: &Scope, claim: &mut Claim| {
             if !self.config.volumes.enabled {
                 return Err(refused(
                     "backups of volumes are off; an administrator can set backup.volumes.enabled=true",
@@ -120,24 +147,62 @@ impl VolumeBackups {
             if claim.is_in_transit() || claim.record.is_deleting {
                 return Err(refused("the claim is being moved or restored, or its backups are being deleted"));
             }
-            let record = Record { requested: claim.record.requested + 1, ..claim.record.clone() };
-            if self.commit(&scope.snapshot, &claim.repository, RECORDS.put(&claim.repository, &record)).await? {
-                let mut view = view(claim, self.now());
-                view.requested = record.requested;
-                return Ok(view);
+            if loads::is_pending(&scope.snapshot, claim) {
+                return Err(refused("its restored dump is not loaded yet; see `barque volume backups`"));
             }
-        }
-        Err(StatusError::new(Reason::Conflict, "the claim's backups keep changing; try again"))
+            claim.record.requested += 1;
+            Ok(())
+        };
+        self.change(user, ["update", &request.namespace, &request.claim], ask).await.map(|[_, after]| after)
+    }
+
+    pub(crate) async fn verify(&self, user: &User, request: VerifyVolumeBackups) -> Result<ClaimBackups, StatusError> {
+        let ask = |scope: &Scope, claim: &mut Claim| {
+            if verification::locations(claim, true).is_empty() {
+                return Err(refused("the claim has no backup of its own"));
+            }
+            self.check_inherited(claim)?;
+            if claim.is_in_transit() || claim.record.is_deleting {
+                return Err(refused("the claim is being moved or restored, or its backups are being deleted"));
+            }
+            let node = claim.node(&scope.snapshot).and_then(|node| claims::check_jobs(&scope.snapshot, &node));
+            node.map_err(|why| refused(format!("no node can read the backups: {why}")))?;
+            claim.state.verification.is_requested = true;
+            Ok(())
+        };
+        self.change(user, ["update", &request.namespace, &request.claim], ask).await.map(|[_, after]| after)
+    }
+
+    /// It lets retention remove the last backup of data that is gone, so it takes the right to delete that data.
+    pub(crate) async fn accept(&self, user: &User, request: AcceptVolumeBackups) -> Result<ClaimBackups, StatusError> {
+        let accept = |_: &Scope, claim: &mut Claim| {
+            let before = claim.clone();
+            claim.accept();
+            if claim.differs_from(&before) {
+                self.check_inherited(claim)
+            } else {
+                Err(refused("the claim has nothing to accept"))
+            }
+        };
+        let [before, _] = self.change(user, ["delete", &request.namespace, &request.claim], accept).await?;
+        info!(
+            user = user.name,
+            namespace = request.namespace,
+            claim = request.claim,
+            "accepted a volume's present data"
+        );
+        Ok(before)
     }
 
     pub(crate) async fn dump(&self, user: &User, request: DumpVolumeBackup) -> Result<OwnAnswer, StatusError> {
         // Whoever can create a Pod can read the claim.
         let scope =
             self.scope(user, &request.namespace, &[("get", CLAIMS, &request.claim), ("create", "pods", "")]).await?;
-        let (claim, source) = (scope.claim(&request.claim)?, scope.source(&request.backup)?);
+        let (claim, (source, entry)) = (scope.claim(&request.claim)?, scope.source(&request.backup)?);
         let node = claim.node(&scope.snapshot).map_err(|why| refused(format!("no node can read the backup: {why}")))?;
+        let name = entry.owner.as_ref().unwrap_or(&source.repository);
         let repository =
-            self.access(&scope.snapshot, &source.repository).await.map_err(|error| refused(chain(&error)))?;
+            self.access(&scope.snapshot, name, entry.location).await.map_err(|error| refused(chain(&error)))?;
         let mut agent = AgentBackupsClient::new(self.nodes.channel(&node).await?);
         let failed = |status: tonic::Status| refused(format!("on {node}: {}", status.message()));
         let asked = DumpBackupRequest { repository: Some(repository), backup: request.backup };
@@ -155,19 +220,28 @@ impl VolumeBackups {
         let rights = [("delete", CLAIMS, request.claim.as_str()), ("create", "pods", ""), ("delete", "pods", "")];
         let scope = self.scope(user, &request.namespace, &rights).await?;
         let claim = scope.claim(&request.claim)?;
-        // Only the bucket knows that one, because the cluster may have been restored.
-        let takes_newest = request.body.abandon && request.body.backup.is_empty();
-        let source = if takes_newest { claim } else { scope.source(&request.body.backup)? };
-        let volume = claim.volume.as_ref().filter(|volume| volume.annotation(node_volumes::NODE).is_some());
-        let volume =
-            volume.ok_or_else(|| refused("only a bound node-local claim is restored in place; pass --to NEW_CLAIM"))?;
+        // The leader chooses that one, because it may have to read the bucket first.
+        let takes_current = request.body.abandon && request.body.backup.is_empty();
+        let source = if takes_current { claim } else { scope.source(&request.body.backup)?.0 };
+        let Some(volume) = claim.volume.as_ref().filter(|volume| volume.annotation(node_volumes::NODE).is_some())
+        else {
+            return self.load_over(user, &request).await;
+        };
         let phase = first_phase(&scope, claim, volume, request.body.abandon)?;
         if source.record.is_deleting {
             return Err(refused("the backup is being deleted"));
         }
-        self.access(&scope.snapshot, &source.repository).await.map_err(|error| refused(chain(&error)))?;
+        let is_empty =
+            takes_current && (claim.is_anchor() || claim.restore().is_some_and(|it| it.repository.is_empty()));
+        if !is_empty {
+            self.access(&scope.snapshot, &source.repository, Location::FIRST)
+                .await
+                .map_err(|error| refused(chain(&error)))?;
+        }
         let mut restore = Restore::new(self.pipeline.world().new_uid(), phase, source.repository.clone());
-        if takes_newest {
+        if is_empty {
+            restore.repository.clear();
+        } else if takes_current {
             restore.of_claim = claim.uid().map(str::to_owned);
             if let Some(begun) = claim.restore().filter(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling)) {
                 (restore.repository, restore.backup) = (begun.repository, begun.backup);
@@ -183,9 +257,47 @@ impl VolumeBackups {
             backup = restore.backup,
             "restoring a volume"
         );
-        let mut view = view(claim, self.now());
+        let mut view = view::claim(&scope.snapshot, claim, self.now());
         view.restore = Some(restore);
         Ok(view)
+    }
+
+    /// The files of a volume that is not node-local cannot be replaced in one step, but its Pod can load a dump.
+    async fn load_over(&self, user: &User, request: &RestoreVolume) -> Result<ClaimBackups, StatusError> {
+        let id = self.pipeline.world().new_uid();
+        let load = |scope: &Scope, claim: &mut Claim| {
+            let (source, entry) = scope.source(&request.body.backup)?;
+            let has_loader = claim.volume.is_some() && !loads::loaders(&scope.snapshot, claim).is_empty();
+            if request.body.abandon || !entry.is_dump() || !has_loader {
+                return Err(refused(
+                    "only a bound node-local claim is restored in place; pass --to NEW_CLAIM. \
+                     Others can load a dump, if their Pod names a barque.dev/restore-command",
+                ));
+            }
+            self.check_inherited(claim)?;
+            let node = claim.node(&scope.snapshot).and_then(|node| claims::check_jobs(&scope.snapshot, &node));
+            node.map_err(|why| refused(format!("no node can load the dump: {why}")))?;
+            if source.record.is_deleting {
+                return Err(refused("the backup is being deleted"));
+            }
+            if claim.state.load.task.is_some() {
+                return Err(refused("another restore of the claim is in progress"));
+            }
+            let unloaded = Unloaded { backup: entry.id().to_owned(), is_in_volume: false, is_automatic: true };
+            claim.go_back_to(restores::lent(source, entry, claim), Some(unloaded));
+            claim.record.restored = Some(id.clone());
+            Ok(())
+        };
+        let [_, mut after] = self.change(user, ["delete", &request.namespace, &request.claim], load).await?;
+        info!(
+            user = user.name,
+            namespace = request.namespace,
+            claim = request.claim,
+            backup = request.body.backup,
+            "loading a dump"
+        );
+        after.restore = Some(Restore::new(id, Phase::Switching, after.repository.clone()));
+        Ok(after)
     }
 
     pub(crate) async fn cancel_restore(
@@ -207,49 +319,20 @@ impl VolumeBackups {
             }
             Some((_, volume)) => self.update(restores::with(volume, None)).await?,
             None if claim.record.unrestored.is_some() => {
-                let record = Record { unrestored: None, ..claim.record.clone() };
-                if !self.commit(&scope.snapshot, &claim.repository, RECORDS.put(&claim.repository, &record)).await? {
-                    return Err(StatusError::new(Reason::Conflict, "the claim's backups have just changed; try again"));
-                }
+                let keep = |_: &Scope, claim: &mut Claim| {
+                    claim.accept();
+                    Ok(())
+                };
+                self.change(user, ["delete", &request.namespace, &request.claim], keep).await?;
+            }
+            None if loads::is_pending(&scope.snapshot, claim) => {
+                return Err(refused(
+                    "its dump is being loaded; to go on with whatever data it has, see `barque volume accept`",
+                ));
             }
             None => {}
         }
-        Ok(view(claim, self.now()))
-    }
-
-    pub(crate) async fn delete(&self, user: &User, request: DeleteVolumeBackups) -> Result<Deleted, StatusError> {
-        let scope = self.scope(user, &request.namespace, &[]).await?;
-        let (name, mut deleted) =
-            (format!("{}/{}/{}", request.namespace, request.claim, request.id), Deleted::default());
-        let Some(claim) =
-            scope.claims.iter().find(|claim| claim.repository == name && claim.record != Record::default())
-        else {
-            deleted.done = true;
-            return Ok(deleted);
-        };
-        let mut restores = scope.claims.iter().filter_map(Claim::restore);
-        if claim.record.task.is_some() || restores.any(|it| it.repository == name && it.phase != Phase::Failed) {
-            return Err(refused("a backup or restore is using the repository; try again when it has ended"));
-        }
-        let s3 = self.config.s3.as_ref().ok_or_else(|| refused("the cluster has no bucket"))?;
-        let bucket = Bucket::open(s3).map_err(|error| refused(chain(&error)))?;
-        if !claim.record.is_deleting {
-            info!(user = user.name, repository = name, "deleting the backups of a volume");
-            let record = Record { is_deleting: true, ..claim.record.clone() };
-            return self.commit(&scope.snapshot, &name, RECORDS.put(&name, &record)).await.map(|_| deleted);
-        }
-        let deadline = Instant::now() + DELETE_SLICE;
-        while Instant::now() < deadline {
-            if bucket
-                .delete_from_repository(self.store.cluster_id(), &name)
-                .await
-                .map_err(|error| refused(chain(&error)))?
-            {
-                deleted.done = self.commit(&scope.snapshot, &name, RECORDS.delete(&name)).await?;
-                break;
-            }
-        }
-        Ok(deleted)
+        Ok(view::claim(&scope.snapshot, claim, self.now()))
     }
 }
 

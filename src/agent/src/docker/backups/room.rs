@@ -1,0 +1,64 @@
+//! Keeps a restore from filling the disk under the node's Pods.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use barque_eviction::signals::Signal;
+use barque_eviction::thresholds::EvictionOptions;
+use nix::sys::statvfs::statvfs;
+
+use super::{TaskError, blocking};
+
+const POLL: Duration = Duration::from_millis(50);
+/// Stays free above the eviction threshold, for what is written between two looks. At most a twentieth of the disk.
+const MARGIN_BYTES: u64 = 256 << 20;
+
+/// A disk that is too small. The leader knows this error by its first words.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "there is no room for the copy: it needs at least {} MiB more, {} MiB are free, and {} MiB must stay free",
+    needed.div_ceil(1 << 20).max(1), available >> 20, reserve >> 20
+)]
+pub(super) struct NoRoom {
+    needed: u64,
+    available: u64,
+    reserve: u64,
+}
+
+fn judge(needed: u64, available: u64, capacity: u64, eviction: &EvictionOptions) -> Result<(), NoRoom> {
+    let reserve = eviction.headroom(Signal::NodeFs, capacity) + MARGIN_BYTES.min(capacity / 20);
+    if needed.saturating_add(reserve) > available { Err(NoRoom { needed, available, reserve }) } else { Ok(()) }
+}
+
+/// Fails unless the directory's disk can take so many bytes without causing an eviction.
+pub(super) async fn check(directory: &Path, needed: u64, eviction: &EvictionOptions) -> Result<(), TaskError> {
+    let directory = directory.to_owned();
+    let disk = blocking(move || statvfs(&directory).map_err(io::Error::from)).await?;
+    let [available, capacity] = [disk.blocks_available(), disk.blocks()].map(|it| it * disk.fragment_size());
+    Ok(judge(needed, available, capacity, eviction)?)
+}
+
+/// Completes when the disk runs short. A size that is known beforehand is only a lower bound, and Pods write too.
+pub(super) async fn exhausted(directory: &Path, eviction: &EvictionOptions) -> TaskError {
+    loop {
+        tokio::time::sleep(POLL).await;
+        if let Err(error) = check(directory, 0, eviction).await {
+            return error;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_must_leave_the_disk_above_the_eviction_threshold() {
+        let mut eviction = EvictionOptions::default();
+        let fits = |mib: u64, eviction: &EvictionOptions| judge(mib << 20, 500 << 20, 1000 << 20, eviction).is_ok();
+        assert_eq!([349, 351].map(|mib| fits(mib, &eviction)), [true, false]);
+        eviction.enabled = false;
+        assert_eq!([449, 451].map(|mib| fits(mib, &eviction)), [true, false]);
+    }
+}

@@ -1,0 +1,64 @@
+//! `barque volume verify` and `accept`.
+
+use barque_admin::remote::Remote;
+use barque_admin::routes::{AcceptVolumeBackups, VerifyVolumeBackups};
+use barque_admin::volume_backups::ClaimBackups;
+use barque_operations::volume::VolumeError;
+use barque_process::errors::chain;
+use clap::Args;
+use serde_json::json;
+
+use super::backups::{ClaimArgs, ClaimsArgs};
+use crate::cmd::claim_backups::poll;
+use crate::cmd::output::Output;
+
+#[derive(Debug, Args)]
+pub struct AcceptArgs {
+    #[command(flatten)]
+    claim: ClaimArgs,
+    /// Confirm that older backups may expire. Without it, only show the problem.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Result<(), VolumeError> {
+    let (namespace, claim) = (args.claim.namespace(remote), &args.claim.claim);
+    let problem = poll(remote, &namespace, claim).await?.problem;
+    output.note(format!("Claim {namespace}/{claim}: {}", problem.as_deref().unwrap_or("it has no problem")));
+    if !args.yes {
+        return Err(VolumeError::UnconfirmedAcceptance);
+    }
+    let before = remote.call(AcceptVolumeBackups::request(namespace.clone(), claim.clone())).await?.body;
+    let result = json!({"namespace": namespace, "claim": claim, "accepted": before.problem});
+    output.print(&result, format!("Accepted the present data of claim {namespace}/{claim}."));
+    Ok(())
+}
+
+async fn verify_one(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackups, VolumeError> {
+    let mut state = remote.call(VerifyVolumeBackups::request(namespace.to_owned(), claim.to_owned())).await?.body;
+    while state.lineage.as_ref().is_some_and(|lineage| lineage.is_verifying) {
+        state = poll(remote, namespace, claim).await?;
+    }
+    let lineage = state.lineage.as_ref().ok_or(VolumeError::Interrupted)?;
+    lineage.verification_failure.clone().map_or(Ok(state), |why| Err(VolumeError::Step(why)))
+}
+
+pub async fn verify(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<(), VolumeError> {
+    let mut items = args.list(remote).await?.items;
+    items.retain(|item| item.claim_uid.is_some() && !item.backups.is_empty());
+    if items.is_empty() {
+        return Err(VolumeError::NoBackup("of an existing claim to verify".to_owned()));
+    }
+    let (mut sound, mut lines) = (Vec::new(), Vec::new());
+    for ClaimBackups { namespace, claim, .. } in &items {
+        match verify_one(remote, namespace, claim).await {
+            Ok(state) => {
+                lines.push(format!("verified the backups of claim {namespace}/{claim}"));
+                sound.push(state);
+            }
+            Err(error) => output.note(format!("claim {namespace}/{claim} was not verified: {}", chain(&error))),
+        }
+    }
+    output.print(&json!({"items": sound}), lines.join("\n"));
+    if sound.len() == items.len() { Ok(()) } else { Err(VolumeError::NotVerified(items.len() - sound.len())) }
+}

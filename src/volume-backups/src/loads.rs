@@ -1,0 +1,95 @@
+//! When a Pod's restore command is given a restored dump. Pure.
+
+use std::sync::Arc;
+
+use barque_api::Object;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::volume_dumps::{COMMANDS_VOLUME, LOADING, RESTORE_COMMAND};
+use barque_store::Snapshot;
+use serde_json::Value;
+
+use crate::claims::{Claim, check_jobs};
+use crate::record::message;
+use crate::state::{Load, LoadTask};
+
+/// The command waits so long for the containers to become ready. Some never do without their data.
+const READY_SECONDS: u64 = 30;
+/// After a failure: doubled each time, up to the second.
+const RETRY_SECONDS: (u64, u64) = (5, 5 * 60);
+
+fn items<'a>(object: &'a Object, path: &[&str]) -> impl Iterator<Item = &'a Value> + use<'a> {
+    object.get(path).and_then(Value::as_array).into_iter().flatten()
+}
+
+fn is_running(pod: &Object) -> bool {
+    pod.text(&["status", "phase"]) == "Running" && !pod.is_terminating()
+}
+
+/// The claim's Pods that name a restore command for it, with or without a node.
+pub fn loaders(snapshot: &Snapshot, claim: &Claim) -> Vec<Arc<Object>> {
+    let is_for_other = |pod: &Object| {
+        let named = items(pod, &["spec", "volumes"]).find(|it| it["name"].as_str() == pod.annotation(COMMANDS_VOLUME));
+        named.and_then(|it| it["persistentVolumeClaim"]["claimName"].as_str()).is_some_and(|it| it != claim.name())
+    };
+    let mut pods = claim.users(snapshot);
+    pods.retain(|pod| pod.annotation(RESTORE_COMMAND).is_some() && !is_for_other(pod));
+    pods
+}
+
+/// Whether a Pod is to load a dump. The claim gets no backup meanwhile.
+pub fn is_pending(snapshot: &Snapshot, claim: &Claim) -> bool {
+    claim.loading().is_some() && !loaders(snapshot, claim).is_empty()
+}
+
+fn has_started(pod: &Object, now: i64) -> bool {
+    let since = |status: &Value| status["state"]["running"]["startedAt"].as_str()?.parse::<Timestamp>().ok();
+    let mut starts = items(pod, &["status", "containerStatuses"]).filter_map(since);
+    pod.has_condition("ContainersReady", "True") || starts.any(|at| now.abs_diff(at.as_second()) >= READY_SECONDS)
+}
+
+pub fn fail(load: &mut Load, why: &str, now: i64) {
+    *load = Load { task: None, failures: load.failures.saturating_add(1), failure: Some((now, message(why))) };
+}
+
+/// Begins or gives up an attempt.
+pub fn advance(snapshot: &Snapshot, claim: &mut Claim, now: i64, new_id: impl Fn() -> String) {
+    if claim.loading().is_none() || claim.is_in_transit() {
+        claim.state.load = Load::default();
+        return;
+    }
+    let mut pods = loaders(snapshot, claim);
+    if pods.is_empty() && claim.pods(snapshot).iter().any(|pod| is_running(pod)) {
+        // A command that is added months later must not put the dump over what was written since.
+        claim.state.lineage.unloaded.iter_mut().for_each(|unloaded| unloaded.is_automatic = false);
+    }
+    pods.retain(|pod| is_running(pod));
+    let load = &mut claim.state.load;
+    load.task.take_if(|task| pods.iter().all(|pod| pod.uid() != task.pod_uid));
+    let pause = (RETRY_SECONDS.0 << load.failures.saturating_sub(1).min(8)).min(RETRY_SECONDS.1);
+    if load.task.is_some() || load.failure.as_ref().is_some_and(|(at, _)| now.abs_diff(*at) < pause) {
+        return;
+    }
+    let Some(pod) = pods.iter().find(|pod| has_started(pod, now)) else { return };
+    let node = pod.text(&["spec", "nodeName"]);
+    match check_jobs(snapshot, node) {
+        Err(why) if pod.has_condition("Ready", "True") => {
+            // Its agent does not keep clients away.
+            fail(load, &why.to_string(), now);
+            claim.state.lineage.unloaded.iter_mut().for_each(|unloaded| unloaded.is_automatic = false);
+        }
+        Err(why) => fail(load, &why.to_string(), now),
+        // It has not left its Services yet.
+        Ok(()) if pod.has_condition("Ready", "True") => {}
+        Ok(()) => load.task = Some(LoadTask { id: new_id(), node: node.to_owned(), pod_uid: pod.uid().to_owned() }),
+    }
+}
+
+/// The volume with the annotation that keeps its Pod unready, or without.
+pub fn marked(claim: &Claim, mut volume: Object) -> Object {
+    let path = ["metadata", "annotations", LOADING];
+    match claim.loading() {
+        Some(backup) => volume.set(&path, backup.into()),
+        None => drop(volume.remove(&path)),
+    }
+    volume
+}

@@ -1,0 +1,166 @@
+//! Turns what the bucket has into the plan. Pure.
+
+use barque_api::k8s_openapi::api::core::v1::PodSpec;
+use barque_api::volume_restore::{Phase, Restore};
+use barque_api::{Object, node_volumes, volume_move};
+use barque_store::tables::DecodeError;
+use barque_store::{Draft, Key, Op, Snapshot};
+use serde_json::json;
+
+use super::{Action, PlanRequest, Planned, RestorePlan, copy};
+use crate::claims::{Claim, VOLUMES};
+use crate::lineage::Entry;
+use crate::placement::ZONE;
+use crate::state::Placement;
+use crate::{restores, uncovered};
+
+/// A claim with a volume, and what the bucket has said about it.
+pub struct Surveyed {
+    before: Claim,
+    pub claim: Claim,
+    pub entry: Option<Entry>,
+    pub bytes_read: Option<u64>,
+    /// The backup that it should get, if the bucket lacks that.
+    pub missing: Option<String>,
+    pub failure: Option<String>,
+}
+
+impl Surveyed {
+    pub fn new(claim: Claim) -> Self {
+        Self { before: claim.clone(), claim, entry: None, bytes_read: None, missing: None, failure: None }
+    }
+}
+
+/// Its current backup, or the one that it was being filled from.
+pub fn wanted(claims: &[Claim], claim: &Claim) -> Option<Entry> {
+    claim.current().cloned().or_else(|| restores::resolve(claims, claim, &claim.restore()?))
+}
+
+/// Whether the restored cluster does not have its volume. The other node of a move may have it.
+pub fn is_lost(request: &PlanRequest, claim: &Claim) -> bool {
+    let is_absent =
+        |volume: &Object| volume.annotation(node_volumes::NODE).is_some_and(|it| !request.survivors.contains(it));
+    request.is_copy
+        || claim.volume.as_ref().is_some_and(|it| is_absent(it) && it.annotation(volume_move::MOVE).is_none())
+}
+
+/// An anchor of a path stands for the data of a bind mount. That of a group only keeps claims together.
+fn is_group_anchor(snapshot: &Snapshot, claim: &Claim) -> bool {
+    let is_named_alike = |path: &String| path.to_lowercase().starts_with("/group");
+    claim.is_anchor()
+        && claim.name().starts_with("pin-group-")
+        && !claim.users(snapshot).iter().any(|pod| uncovered::places(pod).iter().any(is_named_alike))
+}
+
+fn action(snapshot: &Snapshot, request: &PlanRequest, found: &Surveyed) -> Action {
+    let claim = &found.claim;
+    let may_have_one = claim.current().is_some() || (claim.is_scheduled() && found.failure.is_some());
+    if !is_lost(request, claim) {
+        Action::Keep
+    } else if found.entry.is_some() || may_have_one {
+        Action::Restore
+    } else if request.is_copy || !claim.holds_data() || is_group_anchor(snapshot, claim) {
+        Action::CreateEmpty
+    } else if claim.is_scheduled() {
+        Action::Restore
+    } else {
+        Action::Wait
+    }
+}
+
+fn constraints(snapshot: &Snapshot, claim: &Claim) -> Vec<PodSpec> {
+    let mut all = Vec::new();
+    for pod in claim.users(snapshot) {
+        let spec = json!({
+            "containers": [], "nodeSelector": pod.get(&["spec", "nodeSelector"]), "tolerations": pod.get(&["spec", "tolerations"]),
+            "affinity": {"nodeAffinity": pod.get(&["spec", "affinity", "nodeAffinity"])},
+        });
+        all.extend(serde_json::from_value(spec).ok().filter(|spec| !all.contains(spec)));
+    }
+    all
+}
+
+/// The volume with its restore, which names the backup if that is known.
+fn restoring(volume: &Object, found: &Surveyed, action: Action, now: i64) -> Object {
+    let phase = if node_volumes::node(volume).is_some() { Phase::Awaiting } else { Phase::Unplaced };
+    let mut restore = Restore::new(format!("{now}-{}", volume.uid()), phase, found.claim.repository.clone());
+    match (&found.entry, found.claim.restore()) {
+        _ if action == Action::CreateEmpty => restore.repository.clear(),
+        (Some(entry), _) => {
+            let is_known = found.claim.state.lineage.find(entry.id()).is_some();
+            restore.repository = entry.owner.clone().filter(|_| !is_known).unwrap_or(restore.repository);
+            restore.backup = Some(entry.id().to_owned());
+        }
+        (None, Some(begun)) => restore = begun,
+        (None, None) => restore.of_claim = found.claim.uid().map(str::to_owned),
+    }
+    restore.applied_to(volume)
+}
+
+fn problem(found: &Surveyed, is_expected: bool) -> Option<String> {
+    let missing = found.missing.as_ref().map(|id| format!("the bucket lacks its current backup {id}"));
+    let has_none = is_expected && found.entry.is_none();
+    found.failure.clone().or(missing).or_else(|| has_none.then(|| barque_restic::Error::NoRepository.to_string()))
+}
+
+fn warnings(found: &Surveyed, action: Action, node: &str) -> Vec<String> {
+    let (claim, lineage, mut all) = (&found.claim, &found.claim.state.lineage, Vec::new());
+    if action == Action::Wait {
+        let what =
+            if claim.is_anchor() { "it stands for a bind mount, which is in no backup" } else { "it has no backup" };
+        all.push(format!("{what}, so its Pods wait until you run `barque volume abandon --node {node} --restore`"));
+    }
+    if let Some(entry) = &found.entry {
+        all.extend(lineage.damage_of(entry).map(|damage| format!("its repository is damaged: {}", damage.why)));
+        if lineage.own().next().is_some_and(|newest| newest.id() != entry.id()) && found.missing.is_none() {
+            all.push(format!("later backups than {} are passed over; `barque volume backups` says why", entry.id()));
+        }
+    }
+    all
+}
+
+pub fn plan(snapshot: &Snapshot, request: &PlanRequest, all: Vec<Surveyed>) -> Result<RestorePlan, DecodeError> {
+    let mut plan = RestorePlan {
+        now: request.now,
+        nodes: request.nodes.unwrap_or(snapshot.count("nodes")),
+        ..RestorePlan::default()
+    };
+    if request.is_copy {
+        (plan.changes, plan.warnings) = (copy::changes(snapshot, request)?, copy::warnings(snapshot));
+    } else if !request.config.volumes.enabled && all.iter().all(|found| found.claim.current().is_none()) {
+        return Ok(plan);
+    }
+    if let Some(s3) = &request.config.s3 {
+        (plan.bucket, plan.endpoint) = (s3.location(), s3.endpoint.clone());
+    }
+    for mut found in all {
+        let Some(mut volume) = found.claim.volume.as_deref().cloned() else { continue };
+        let (action, name) =
+            (action(snapshot, request, &found), format!("{}/{}", found.claim.namespace(), found.claim.name()));
+        let node = node_volumes::node(&volume).filter(|_| action != Action::Keep).map(str::to_owned);
+        let is_expected = found.claim.is_scheduled() && (request.reads_data || action != Action::Keep);
+        let named = |text: String| format!("claim {name}: {text}");
+        plan.problems.extend(problem(&found, is_expected).map(named));
+        plan.warnings.extend(warnings(&found, action, node.as_deref().unwrap_or_default()).into_iter().map(named));
+        let bytes = found.entry.as_ref().and_then(|entry| entry.backup.bytes).unwrap_or(0);
+        if let Some(node) = &node {
+            let room = plan.room.entry(node.clone()).or_default();
+            *room = room.saturating_add(bytes);
+        }
+        if matches!(action, Action::Restore | Action::CreateEmpty) {
+            found.claim.state.placement = node.clone().map(|from| {
+                let zone = snapshot.find("nodes", "", &from).and_then(|it| it.object().label(ZONE)).map(str::to_owned);
+                Placement { from, zone, bytes, pods: constraints(snapshot, &found.claim), nodes: plan.nodes }
+            });
+            if volume.annotation(node_volumes::NODE).is_none() {
+                volume = copy::as_node_local(&volume);
+            }
+            let volume = restoring(&volume, &found, action, request.now);
+            plan.changes.push(Op::Put(Key::new(VOLUMES, "", volume.name()), Draft::encode(&volume)));
+            plan.changes.extend(found.claim.writes(&found.before));
+        }
+        let backup = found.entry.map(|entry| entry.backup);
+        plan.claims.push(Planned { claim: name, node, action, backup, bytes_read: found.bytes_read });
+    }
+    Ok(plan)
+}

@@ -1,0 +1,171 @@
+//! What follows for a claim's records when its job has ended. Pure.
+
+use barque_admin::volume_backups::VolumeBackup;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_proto::v1::backup_job::Kind;
+use barque_proto::v1::backup_task_state::Phase as Reported;
+use barque_proto::v1::{BackupJobState, BackupTaskState};
+
+use crate::claims::Claim;
+use crate::jobs::Job;
+use crate::lineage::{Entry, Listed, Location, Unloaded, Verdict};
+use crate::record::{MAX_BACKUPS, message};
+use crate::state::Load;
+use crate::{loads, restores};
+
+/// How an agent of 0.3.0 says that a restored dump is still in the volume.
+const UNLOADED: &str = "may not have been loaded";
+
+/// A node's words are shown in terminals.
+fn cleaned(listed: &barque_proto::v1::VolumeBackup) -> VolumeBackup {
+    let short = |text: &str| text.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(40).collect();
+    let mut backup = VolumeBackup::default();
+    (backup.id, backup.claim_uid) = (short(&listed.id), short(&listed.claim_uid));
+    (backup.consistency, backup.time, backup.bytes) = (short(&listed.consistency), listed.time, listed.bytes);
+    backup
+}
+
+/// The claim after a node's report, or after the reason why there is none. `None` if its records stay as they are.
+pub fn after(claim: &Claim, job: &Job, report: Result<&BackupJobState, &str>, now: i64) -> Option<Claim> {
+    let outcome = match report.map(|state| (state, state.task.as_ref())) {
+        Ok((state, Some(task))) if task.phase() == Reported::Done => Ok((state, task)),
+        Ok((_, Some(task))) if task.phase() == Reported::Failed => Err(task.message.as_str()),
+        Ok(_) => return None,
+        Err(why) => Err(why),
+    };
+    let mut next = claim.clone();
+    match (&job.kind, outcome) {
+        (Kind::Take(_), Ok((state, _))) if !state.damage.is_empty() => {
+            // Any request stays open, and is served in the next repository.
+            found_damage(&mut next, claim.target(), &state.damage);
+            next.record.task = None;
+        }
+        (Kind::Take(_), Ok((state, task))) => taken(&mut next, state, task),
+        (Kind::Take(_), Err(why)) => next.record = claim.record.failed(why),
+        (Kind::Prune(_), Ok((_, task))) => {
+            next.state.lineage.lost += drop_missing(&mut next, claim.target(), task);
+            next.state.attempts.clear();
+            next.finish_backup();
+        }
+        (Kind::Prune(_), Err(why)) => {
+            next.record.warning = Some(message(&format!("old backups were not removed: {why}")));
+            next.finish_backup();
+        }
+        (Kind::Verify(_), Ok((state, task))) => verified(&mut next, state, task, now),
+        (Kind::Verify(_), Err(why)) => {
+            (next.state.verification.task, next.state.verification.failure) = (None, Some(message(why)));
+        }
+        (Kind::Load(_), Ok(_)) => (next.state.lineage.unloaded, next.state.load) = (None, Load::default()),
+        (Kind::Load(_), Err(why)) => loads::fail(&mut next.state.load, why, now),
+        (Kind::Restore(_), Ok((_, task))) if !claim.has_finished(&job.id) => restored(&mut next, task)?,
+        _ => return None,
+    }
+    Some(next)
+}
+
+fn drop_missing(claim: &mut Claim, location: Location, task: &BackupTaskState) -> usize {
+    claim.state.lineage.drop_missing(location, |id| task.backups.iter().any(|backup| backup.id == id))
+}
+
+fn found_damage(claim: &mut Claim, location: Location, why: &str) {
+    let is_needed = location == claim.target() || claim.current().is_some_and(|entry| entry.is_at(location));
+    claim.state.lineage.found_damage(claim.history.epoch(), location, message(why));
+    if is_needed {
+        (claim.state.is_due, claim.state.attempts) = (true, Vec::new());
+        (claim.state.verification.verified, claim.state.verification.attempted) = (None, None);
+    }
+}
+
+fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
+    let Some((new, others)) = task.backups.split_first() else {
+        claim.record = claim.record.failed("the node has named no backup");
+        return;
+    };
+    let (location, min_percent) = (claim.target(), claim.policy.min_percent);
+    // Otherwise the agent, or the leader that began the task, is of 0.3.0, and has removed backups by itself.
+    let is_tagged = report.taken_by.contains_key(&new.id);
+    if std::mem::take(&mut claim.state.is_unlisted) {
+        let earlier: Vec<VolumeBackup> = report.predecessor_backups.iter().take(MAX_BACKUPS).map(cleaned).collect();
+        claim.state.learn(Some(&new.claim_uid), |lineage| lineage.adopt(&earlier, min_percent));
+    }
+    note_unrestored(claim);
+    let missing = drop_missing(claim, location, task);
+    let state = &mut claim.state;
+    state.lineage.lost += if is_tagged || others.is_empty() { missing } else { 0 };
+    let listed = |backup: &barque_proto::v1::VolumeBackup| {
+        let is_by =
+            |(id, time): &(String, i64)| report.taken_by.get(&backup.id).map_or(*time == backup.time, |it| it == id);
+        Listed {
+            backup: cleaned(backup),
+            is_ours: backup.time == new.time && !is_tagged || state.attempts.iter().any(is_by),
+        }
+    };
+    let others: Vec<Listed> = others.iter().map(listed).collect();
+    state.lineage.add_unknown(location.epoch, &others);
+
+    let has_file = report.has_restored_file || task.message.contains(UNLOADED);
+    let entry = Entry {
+        backup: cleaned(new),
+        location,
+        verdict: if has_file { Verdict::BeforeLoad } else { Verdict::Good },
+        file: (!report.dump_file.is_empty()).then(|| message(&report.dump_file)),
+        is_loadable: report.is_loadable,
+        ..Entry::default()
+    };
+    // The node has looked for the file only if it knew its name.
+    let has_looked = entry.is_dump() || (is_tagged && state.lineage.current().is_some_and(|it| it.file.is_some()));
+    state.lineage.unloaded.take_if(|unloaded| unloaded.is_in_volume && has_looked && !has_file);
+    state.lineage.append(entry, min_percent);
+    state.pruning = claim.record.task.as_ref().map(|task| task.id.clone());
+    claim.record.warning = (!task.message.is_empty()).then(|| message(&task.message));
+    if is_tagged {
+        let rule = claim.retention();
+        claim.state.lineage.expire(location.epoch, &rule);
+    }
+}
+
+/// A backup from before the present volume, of which the cluster knew nothing: it was restored to an earlier time.
+fn note_unrestored(claim: &mut Claim) {
+    let created = claim.volume.as_ref().and_then(|it| it.text(&["metadata", "creationTimestamp"]).parse().ok());
+    let found = claim.state.discovered.take().and_then(|id| claim.state.lineage.find(&id));
+    if let Some(entry) = found.filter(|it| created.is_some_and(|at: Timestamp| it.backup.time < at.as_second())) {
+        claim.record.unrestored = Some(entry.backup.clone());
+    }
+}
+
+fn verified(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState, now: i64) {
+    let Some(mut running) = claim.state.verification.task.take() else { return };
+    let Some(location) = running.locations.pop() else { return };
+    if report.damage.is_empty() {
+        let current = claim.current().cloned();
+        let missing = drop_missing(claim, location, task);
+        claim.state.is_due |= claim.current().map(Entry::id) != current.as_ref().map(Entry::id);
+        // An inherited repository may be that of an original which goes on.
+        claim.state.lineage.lost += if location.epoch == claim.epoch() { missing } else { 0 };
+        claim.state.lineage.found_sound(location, running.is_whole, now);
+        if current.is_none_or(|it| it.is_at(location) || it.owner.is_some()) {
+            claim.state.verification.verified = Some(now);
+        }
+    } else {
+        found_damage(claim, location, &report.damage);
+    }
+    let state = &mut claim.state.verification;
+    state.round = state.round.wrapping_add(u32::from(running.locations.is_empty()));
+    state.task = (!running.locations.is_empty()).then_some(running);
+}
+
+/// This is recorded before the volume's annotation goes, so that the end of a restore can be told from its cancellation.
+fn restored(claim: &mut Claim, task: &BackupTaskState) -> Option<()> {
+    let restore = claim.restore()?;
+    let prepared = restores::prepared(claim, &restore)?.clone();
+    let owner = Some(restores::source(claim, &restore).0.to_owned()).filter(|name| *name != claim.repository);
+    let reported = task.backups.first().map(|backup| Entry { backup: cleaned(backup), owner, ..Entry::default() });
+    if let Some(entry) = prepared.entry.or(reported) {
+        let unloaded =
+            Unloaded { backup: entry.id().to_owned(), is_in_volume: !prepared.leaves_empty, is_automatic: true };
+        let unloaded = entry.is_dump().then_some(unloaded);
+        claim.go_back_to(entry, unloaded);
+    }
+    claim.record.restored = Some(restore.id);
+    Some(())
+}

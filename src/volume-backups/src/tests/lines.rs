@@ -1,0 +1,211 @@
+//! One story each of backups that go wrong.
+
+use barque_backup::History;
+
+use super::site::{Bucket, EMPTY, FULL, Fault, Site};
+use super::*;
+use crate::deletion::{Refusal, Selection};
+use crate::lineage::Retention;
+
+/// With one good backup.
+fn begin(keep: u64, has_loader: bool) -> (Site, Bucket, String) {
+    let (mut site, mut bucket) = (Site::new(keep, has_loader), Bucket::default());
+    let first = site.back_up(&mut bucket, Fault::None);
+    (site, bucket, first)
+}
+
+fn stored(bucket: &Bucket) -> usize {
+    bucket.repositories.values().map(|repository| repository.snapshots.len()).sum()
+}
+
+#[track_caller]
+fn assert_finding(site: &Site, words: &str) {
+    assert!(site.problems().contains(words), "{}", site.problems());
+}
+
+#[test]
+fn a_collapse_holds_retention_until_it_is_accepted() {
+    let (mut site, mut bucket, good) = begin(1, false);
+    site.bytes = EMPTY;
+    let shrunk = [(); 3].map(|()| site.back_up(&mut bucket, Fault::None));
+    assert_finding(&site, &format!("{} has shrunk to 20 B, where {good} has 97.7 KiB", shrunk[0]));
+    assert_eq!((site.current(), stored(&bucket)), (Some(good), 4));
+    site.change(Claim::accept);
+    assert_eq!(site.current().as_ref(), shrunk.last());
+    site.back_up(&mut bucket, Fault::None);
+    assert_eq!((site.problems().as_str(), stored(&bucket)), ("", 1));
+}
+
+#[test]
+fn a_line_that_is_held_stays_bounded_and_keeps_its_good_backups() {
+    let mut lineage = Lineage::default();
+    for number in 0..400 {
+        let mut entry = Entry::default();
+        (entry.backup.id, entry.backup.bytes) = (number.to_string(), Some(if number < 100 { FULL } else { EMPTY }));
+        lineage.append(entry, 50);
+        lineage.expire(0, &Retention { keep: 100, ..Retention::default() });
+    }
+    assert_eq!((lineage.line().count(), lineage.line().filter(|entry| entry.is_good()).count()), (300, 100));
+}
+
+#[test]
+fn what_a_restore_leaves_behind_stays_for_thirty_days_of_backups() {
+    let (mut site, mut bucket, first) = begin(2, true);
+    let second = site.back_up(&mut bucket, Fault::None);
+    site.restore(&mut bucket, Some(&first), Fault::None);
+    assert_eq!(site.current(), Some(first));
+    for day in 1..=31 {
+        site.now += 23 * HOUR;
+        site.back_up(&mut bucket, Fault::None);
+        assert_eq!(bucket.find(&second).is_some(), day <= 30, "on day {day}");
+    }
+    assert_eq!(site.parts[..12], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1, 2], "each day another part is read");
+}
+
+#[test]
+fn a_dump_that_fails_to_load_keeps_the_pod_unready_and_is_not_replaced() {
+    let (mut site, mut bucket, good) = begin(1, true);
+    site.restore(&mut bucket, None, Fault::Load);
+    assert_eq!(site.claim().volume.unwrap().annotation(volume_dumps::LOADING), Some(good.as_str()));
+    assert_eq!((site.back_up(&mut bucket, Fault::Load), &site.file), (good.clone(), &None));
+    assert_finding(&site, "fails to load, and its Pod is not ready: exited with 2");
+    assert_ne!(site.back_up(&mut bucket, Fault::None), good);
+    assert_eq!((site.bytes, site.problems().as_str()), (FULL, ""));
+}
+
+#[test]
+fn a_dump_is_not_loaded_over_what_clients_may_have_written() {
+    let (mut site, mut bucket, _) = begin(1, false);
+    site.restore(&mut bucket, None, Fault::None);
+    site.start_pod(true);
+    site.back_up(&mut bucket, Fault::None);
+    assert_eq!(site.restored, None, "the command came after the Pod had served");
+
+    site.restore(&mut bucket, None, Fault::Load);
+    site.recover(&bucket, &site.cluster.snapshot.clone(), 7, false);
+    site.back_up(&mut bucket, Fault::None);
+    assert_eq!(site.restored, None, "the cluster has gone back in time");
+    assert_finding(&site, "may not have been loaded, so no later backup replaces it");
+}
+
+#[test]
+fn damage_begins_a_new_repository_and_is_reported_until_it_is_deleted() {
+    let (mut site, mut bucket, _) = begin(1, false);
+    bucket.repositories.get_mut(&(0, 0)).unwrap().is_damaged = true;
+    let new = site.back_up(&mut bucket, Fault::None);
+    assert_eq!((&bucket.repositories[&(0, 1)].snapshots[0].backup.id, site.current()), (&new, Some(new.clone())));
+    assert_finding(&site, "its repository ns/data/ns is damaged, so 1 of its backups may not restore: pack 1");
+    site.change(|claim| *claim = Selection::Damaged.deleted(claim));
+    assert_eq!((site.problems().as_str(), site.current()), ("", Some(new)));
+}
+
+#[test]
+fn the_snapshot_of_a_failed_task_is_removed_and_that_of_a_cloned_cluster_is_not() {
+    let (mut site, mut bucket, _) = begin(2, false);
+    site.back_up(&mut bucket, Fault::AfterSnapshot);
+    site.back_up(&mut bucket, Fault::None);
+    assert_eq!((site.problems().as_str(), stored(&bucket)), ("", 2));
+    let foreign = site.clone().back_up(&mut bucket, Fault::None);
+    let own = [(); 3].map(|()| site.back_up(&mut bucket, Fault::None));
+    assert_finding(&site, "another cluster has written to its repository");
+    assert!(site.current().as_ref() == own.last() && bucket.find(&foreign).is_some() && bucket.find(&own[0]).is_some());
+}
+
+#[test]
+fn a_backup_that_a_restored_cluster_never_saw_is_named_and_not_pruned() {
+    let (mut site, mut bucket, full) = begin(1, true);
+    site.recover(&bucket, &Site::new(1, true).cluster.snapshot, 7, false);
+    site.cluster.edit(VOLUMES, "", "data", |it| it["metadata"]["creationTimestamp"] = json!("2027-01-15T09:30:00Z"));
+    site.back_up(&mut bucket, Fault::None);
+    assert_finding(&site, &format!("the bucket has the earlier backup {full}"));
+    assert!(site.claim().retention().is_held);
+    site.restore(&mut bucket, Some(&full), Fault::None);
+    assert_eq!((site.problems().as_str(), site.claim().retention().is_held), ("", false));
+    site.back_up(&mut bucket, Fault::None);
+    bucket.repositories.get_mut(&(7, 0)).unwrap().snapshots.clear();
+    site.back_up(&mut bucket, Fault::None);
+    assert_eq!(site.problems(), "claim ns/data: the bucket has lost its 2 earlier backups");
+}
+
+#[test]
+fn inherited_backups_are_deleted_only_when_nobody_needs_them() {
+    let (mut site, mut bucket, first) = begin(1, true);
+    site.recover(&bucket, &site.cluster.snapshot.clone(), 7, true);
+    site.run(&mut bucket, Fault::None);
+    let check =
+        |site: &Site, at: i64| Selection::Inherited.check(&site.claim(), &site.cluster.all(), &[(0, at)], site.now);
+    assert_eq!(check(&site, NOW), Err(Refusal::Current(first)));
+    site.back_up(&mut bucket, Fault::None);
+    assert_eq!([NOW, site.now].map(|at| check(&site, at)), [Ok(()), Err(Refusal::OriginalRuns)]);
+    assert!(Selection::Own.locations(&site.claim()).iter().all(|location| location.epoch == 7));
+}
+
+#[test]
+fn a_claim_keeps_the_backup_that_another_has_as_its_only_one() {
+    let (mut site, mut bucket, first) = begin(1, false);
+    site.cluster.claim("later", json!({BACKUP: "false"}), json!({NODE: "b"}));
+    let all = site.cluster.all();
+    let mut copy = all[1].clone();
+    copy.go_back_to(restores::lent(&all[0], all[0].current().unwrap(), &all[1]), None);
+    site.cluster.save(&all[1], &copy);
+    site.back_up(&mut bucket, Fault::None);
+    assert!(bucket.find(&first).is_some() && site.cluster.all()[1].current().unwrap().id() == first);
+}
+
+#[test]
+fn members_of_the_last_release_keep_the_line() {
+    let (mut site, _, first) = begin(1, false);
+    let job = |site: &mut Site| {
+        site.cluster.tasks(site.now + HOUR);
+        format!("{:?}", crate::jobs::of(&site.cluster.snapshot, &[], &site.claim()).unwrap().work)
+    };
+    site.cluster.edit("nodes", "", "a", |node| node["metadata"]["labels"] = json!({NODE_LABEL: "true"}));
+    assert!(job(&mut site).contains("keep: 2"), "the agent must leave the backup before the new one");
+
+    let mut record = site.claim().record;
+    let mut added = record.backups[0].clone();
+    (added.id, added.bytes) = ("by-0-3-0".to_owned(), Some(EMPTY));
+    record.backups.insert(0, added);
+    site.cluster.snapshot.stage(&RECORDS.put("ns/data/ns", &record));
+    assert_eq!(site.claim().state.lineage.line().map(Entry::id).collect::<Vec<_>>(), ["by-0-3-0", &first]);
+    assert!(job(&mut site).contains("keep: 0") && site.current() == Some(first));
+
+    site.cluster.snapshot.stage(&Op::Delete(History::default().put().key().clone()));
+    assert_eq!(site.claim().policy.verify_minutes, 0, "a running cluster opts in");
+    site.cluster.config.verify_every_minutes = Some(5);
+    assert_eq!(site.claim().policy.verify_minutes, 5);
+}
+
+#[test]
+fn data_that_a_pod_uses_is_backed_up_opted_out_or_a_finding() {
+    let (mut site, mut bucket, first) = begin(1, false);
+    for (resource, namespace) in [(CLAIMS, "ns"), (VOLUMES, "")] {
+        site.cluster.edit(resource, namespace, "data", |it| {
+            it["metadata"]["deletionTimestamp"] = json!("2027-01-15T08:00:00Z")
+        });
+    }
+    assert_ne!(site.back_up(&mut bucket, Fault::None), first, "a deleted claim lasts as long as its Pod");
+
+    let volumes = json!([
+        {"name": "a", "hostPath": {"path": "/srv/uploads"}}, {"name": "b", "nfs": {"server": "nas", "path": "/x"}},
+        {"name": "c", "hostPath": {"path": "/var/run/docker.sock"}}, {"name": "d", "hostPath": {"path": "/etc/app"}},
+    ]);
+    let mounts = json!([{"name": "a"}, {"name": "b"}, {"name": "c"}, {"name": "d", "readOnly": true}]);
+    site.cluster.put(
+        "pods",
+        "ns",
+        "web",
+        json!({"spec": {"volumes": volumes, "containers": [{"volumeMounts": mounts}]}}),
+    );
+    for (ignored, expected) in
+        [("", "/srv/uploads, nas:/x"), ("/srv, /other", "nas:/x"), ("/srv/up,nas:/x", "/srv/uploads"), ("*", "")]
+    {
+        site.cluster.put(
+            "namespaces",
+            "",
+            "ns",
+            json!({"metadata": {"annotations": {"barque.dev/backup-ignore": ignored}}}),
+        );
+        assert_eq!(site.problems().rsplit("in no backup: ").next(), Some(expected));
+    }
+}
