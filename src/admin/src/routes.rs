@@ -157,9 +157,9 @@ routes! {
     /// Deletes a part of a repository. It is repeated until nothing is left.
     DeleteVolumeBackups { namespace: String, claim: String, id: String } =
         DELETE "/volume-backups/{namespace}/{claim}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
-    /// The same for the repositories that are `damaged`, or `inherited` from before a restore of the cluster.
+    /// The same for the repositories that are `corrupt`, or `inherited` from before a restore of the cluster.
     #[non_exhaustive]
-    DeleteVolumeRepositories { namespace: String, claim: String, which: String, id: String } =
+    DeleteVolumeRepositories { namespace: String, claim: String, which: String, id: String, force: bool } =
         DELETE "/volume-backups/{namespace}/{claim}/repositories/{which}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
     /// Declares the claim's present data right. The response is the claim as it was.
     #[non_exhaustive]

@@ -65,7 +65,7 @@ pub struct ClaimLineage {
     pub verified: Option<i64>,
     /// A verification that was asked for has not ended.
     pub is_verifying: bool,
-    /// Why the last one could not be done, or the damage that is known.
+    /// Why the last one could not be done, or the corruption that is known.
     pub verification_failure: Option<String>,
     /// The dump that its Pod's restore command is yet to load.
     pub loading: Option<String>,
@@ -124,7 +124,7 @@ pub struct BackupLineage {
     pub folder: String,
     /// When that was last read back with this backup in it, as Unix time.
     pub verified: Option<i64>,
-    /// Any of `shrunk`, `before load`, `foreign`, `left behind`, `damaged`, `repaired` and `inherited`.
+    /// Any of `shrunk`, `before load`, `foreign`, `left behind`, `corrupt`, `repaired` and `inherited`.
     pub notes: Vec<String>,
 }
 

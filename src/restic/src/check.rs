@@ -1,4 +1,4 @@
-//! Reads a repository back, and tells damage from a bucket that cannot be reached.
+//! Reads a repository back, and tells corruption from a bucket that cannot be reached.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::session::{RETRY_TIMEOUT, Restic};
 /// restic reports no progress that a program can follow.
 const TIMEOUT_MINUTES: u64 = 12 * 60;
 /// What the versions of restic say about a missing or altered object.
-const SIGNS_OF_DAMAGE: [&str; 8] = [
+const SIGNS_OF_CORRUPTION: [&str; 8] = [
     ": does not exist",
     "unexpected file size",
     "not found in index",
@@ -33,12 +33,12 @@ pub enum Depth {
 }
 
 /// A request that is retried may yet succeed.
-fn shows_damage(line: &str) -> bool {
-    !line.contains(RETRYING) && SIGNS_OF_DAMAGE.iter().any(|sign| line.contains(sign))
+fn shows_corruption(line: &str) -> bool {
+    !line.contains(RETRYING) && SIGNS_OF_CORRUPTION.iter().any(|sign| line.contains(sign))
 }
 
 impl Restic {
-    /// Returns the first damage that it finds. It takes no lock, so nothing may prune meanwhile.
+    /// Returns the first corruption that it finds. It takes no lock, so nothing may prune meanwhile.
     pub async fn check(&self, depth: Depth) -> Result<Option<String>, Error> {
         let option = match depth {
             Depth::Structure => "--with-cache".to_owned(),
@@ -48,20 +48,20 @@ impl Restic {
         let cache = self.cache.as_deref().filter(|_| depth == Depth::Structure).unwrap_or(&self.scratch);
         let mut command = self.command_with(Some(cache), &["check", "--no-lock", "--quiet", &option]);
         let (mut running, _, mut stdout) = Running::start(&mut command, RETRY_TIMEOUT)?;
-        let (found, mut damage) = mpsc::channel(1);
+        let (found, mut corruption) = mpsc::channel(1);
         let see = |line: &str| {
-            if shows_damage(line) {
+            if shows_corruption(line) {
                 drop(found.try_send(shortened(line)));
             }
         };
         let drain = async { Ok(tokio::io::copy(&mut stdout, &mut tokio::io::sink()).await?) };
         let ended = tokio::select! {
             // It would go on to ask for a missing object again and again.
-            line = damage.recv() => return Ok(line),
+            line = corruption.recv() => return Ok(line),
             ended = async { tokio::try_join!(running.finish(&[0], see), drain) } => ended,
             () = tokio::time::sleep(Duration::from_mins(TIMEOUT_MINUTES)) => Err(Error::Stalled(TIMEOUT_MINUTES)),
         };
-        damage.try_recv().map_or_else(|_| ended.map(|_| None), |line| Ok(Some(line)))
+        corruption.try_recv().map_or_else(|_| ended.map(|_| None), |line| Ok(Some(line)))
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unreachable_bucket_is_no_damage() {
+    fn an_unreachable_bucket_is_no_corruption() {
         for (line, expected) in [
             ("pack 1be46ff0: does not exist", true),
             ("Pack ID does not match, want 1be46ff0, got 2e59c66b", true),
@@ -80,7 +80,7 @@ mod tests {
             ("Load(<index/1be4>, 0, 0) returned error, retrying after 1s: invalid data returned", false),
             ("Fatal: repository contains errors", false),
         ] {
-            assert_eq!(shows_damage(line), expected, "{line}");
+            assert_eq!(shows_corruption(line), expected, "{line}");
         }
     }
 }

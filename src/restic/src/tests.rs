@@ -98,7 +98,7 @@ async fn the_repositories_of_releases_list_and_restore() {
 }
 
 #[tokio::test]
-async fn a_lost_or_altered_object_is_damage_and_a_leftover_is_not() {
+async fn a_lost_or_altered_object_is_corruption_and_a_leftover_is_not() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     let opened = open(root, &["key"], true).await;

@@ -14,7 +14,7 @@ use barque_runtime::fencing::is_ready;
 use barque_store::tables::DecodeError;
 use barque_store::{Op, Precondition, Snapshot};
 
-use crate::lineage::{Damage, Entry, Lineage, Location, Retention, Unloaded, Verdict};
+use crate::lineage::{Corruption, Entry, Lineage, Location, Retention, Unloaded, Verdict};
 use crate::policy::Policy;
 use crate::record::{MAX_BACKUPS, RECORDS, Record};
 use crate::state::{Load, STATES, State};
@@ -41,6 +41,8 @@ pub struct Claim {
     pub is_enabled: bool,
     /// It is being deleted, and no Pod keeps it.
     is_leaving: bool,
+    /// The snapshot's.
+    revision: u64,
 }
 
 /// Why no node can take a claim's backup now.
@@ -70,6 +72,7 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
             needed: BTreeSet::new(),
             is_enabled: config.enabled,
             is_leaving: false,
+            revision: snapshot.revision().0,
         };
         claim.adopt_record();
         Ok(claim)
@@ -154,7 +157,9 @@ impl Claim {
     pub fn writes(&self, before: &Self) -> Vec<Op> {
         let (mut record, mut state) = (self.record.clone(), self.state.clone());
         record.backups = state.lineage.own().take(MAX_BACKUPS).map(|entry| entry.backup.clone()).collect();
-        state.lineage.serial += u64::from(state.lineage != before.state.lineage);
+        if state.lineage != before.state.lineage {
+            state.lineage.serial = state.lineage.serial.saturating_add(1).max(self.revision);
+        }
         vec![RECORDS.put(&self.repository, &record), STATES.put(&self.repository, &state)]
     }
 
@@ -187,6 +192,9 @@ impl Claim {
     pub fn accept(&mut self) {
         self.state.is_due |= self.unloaded().is_some();
         self.state.lineage.accept();
+        if let Some(placement) = &mut self.state.placement {
+            placement.needs_consent = false;
+        }
         self.record.unrestored = None;
     }
 }
@@ -278,6 +286,12 @@ impl Claim {
         taken.map(|entry| &entry.backup).find(|backup| Some(backup.claim_uid.as_str()) == self.uid())
     }
 
+    /// Whether it has backups, and no record of taking any of them.
+    pub fn has_only_foreign(&self) -> bool {
+        let entries = &self.state.lineage.entries;
+        !entries.is_empty() && entries.iter().all(|entry| entry.verdict == Verdict::Foreign)
+    }
+
     pub fn unloaded(&self) -> Option<&Unloaded> {
         self.state.lineage.unloaded.as_ref().filter(|_| self.object.is_some() && self.has_line())
     }
@@ -288,9 +302,9 @@ impl Claim {
     }
 
     /// That of this epoch's repositories, and of an inherited one that it depends on.
-    pub fn damage(&self) -> impl Iterator<Item = &Damage> {
+    pub fn corruption(&self) -> impl Iterator<Item = &Corruption> {
         let matters = |at: Location| at.epoch == self.epoch() || self.current().is_some_and(|entry| entry.is_at(at));
-        self.state.lineage.damaged.iter().filter(move |damage| matters(damage.location))
+        self.state.lineage.corrupt.iter().filter(move |corruption| matters(corruption.location))
     }
 
     /// Nothing is removed by a rule that may be mistyped, under a restore, or while the data may be only in an
@@ -325,7 +339,7 @@ impl Claim {
                 || record.restored.is_some()
                 || *record == Record::default()
                 || self.state.lineage.serial > 0)
-            && self.state.lineage.damaged.is_empty()
+            && self.state.lineage.corrupt.is_empty()
             && !self.is_read
             && !record.is_deleting
     }

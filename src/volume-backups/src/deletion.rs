@@ -12,8 +12,8 @@ const RUNNING_SECONDS: i64 = 7 * 24 * 60 * 60;
 pub enum Selection {
     /// All of this epoch.
     Own,
-    /// Those of this epoch that were given up for damage.
-    Damaged,
+    /// Those of this epoch that were given up for corruption.
+    Corrupt,
     /// Those of earlier epochs.
     Inherited,
 }
@@ -30,6 +30,10 @@ pub enum Refusal {
     Needed(String),
     #[error("the cluster that this one was restored from has uploaded backups since, so it may still need them")]
     OriginalRuns,
+    #[error(
+        "it is too soon to tell whether the original still runs; wait {0} minutes, or pass --force if it is gone for good"
+    )]
+    TooSoon(u64),
 }
 
 impl Selection {
@@ -37,7 +41,7 @@ impl Selection {
     pub fn name(self) -> Option<&'static str> {
         match self {
             Self::Own => None,
-            Self::Damaged => Some("damaged"),
+            Self::Corrupt => Some("corrupt"),
             Self::Inherited => Some("inherited"),
         }
     }
@@ -46,7 +50,7 @@ impl Selection {
     pub fn epochs(self, claim: &Claim) -> Vec<u32> {
         match self {
             Self::Own => vec![claim.epoch()],
-            Self::Damaged => Vec::new(),
+            Self::Corrupt => Vec::new(),
             Self::Inherited => claim.history.epochs().skip(1).collect(),
         }
     }
@@ -57,13 +61,21 @@ impl Selection {
             let generations = 0..target.generation + u32::from(self == Self::Own);
             return generations.map(|generation| Location { generation, ..target }).collect();
         }
-        let known = lineage.own().map(|it| it.location).chain(lineage.damaged.iter().map(|it| it.location));
+        let known = lineage.own().map(|it| it.location).chain(lineage.corrupt.iter().map(|it| it.location));
         let first = self.epochs(claim).into_iter().map(|epoch| Location { epoch, generation: 0 });
         known.chain(first).filter(|location| location.epoch < target.epoch).collect()
     }
 
-    /// `uploads` are the epoch and Unix time of each cluster backup in the bucket.
-    pub fn check(self, claim: &Claim, claims: &[Claim], uploads: &[(u32, i64)], now: i64) -> Result<(), Refusal> {
+    /// `uploads` are the epoch and Unix time of each cluster backup in the bucket. A running original would have
+    /// added one in `wait_minutes`.
+    pub fn check(
+        self,
+        claim: &Claim,
+        claims: &[Claim],
+        uploads: &[(u32, i64)],
+        wait_minutes: u64,
+        now: i64,
+    ) -> Result<(), Refusal> {
         let locations = self.locations(claim);
         if claim.record.task.is_some() || claim.is_read {
             return Err(Refusal::InUse);
@@ -76,6 +88,10 @@ impl Selection {
         };
         if self == Self::Inherited && uploads.iter().any(goes_on) {
             return Err(Refusal::OriginalRuns);
+        }
+        let left = wait_minutes.saturating_sub(now.abs_diff(claim.history.since) / 60);
+        if self == Self::Inherited && left > 0 && !locations.is_empty() {
+            return Err(Refusal::TooSoon(left));
         }
         for other in claims.iter().filter(|other| other.is_scheduled()) {
             let Some(entry) = other.current().filter(|entry| locations.contains(&entry.location)) else { continue };
@@ -95,7 +111,7 @@ impl Selection {
         let (locations, mut next) = (self.locations(claim), claim.clone());
         let lineage = &mut next.state.lineage;
         lineage.remove(|entry| entry.owner.is_none() && locations.contains(&entry.location));
-        lineage.damaged.retain(|damage| !locations.contains(&damage.location));
+        lineage.corrupt.retain(|corruption| !locations.contains(&corruption.location));
         next.record.unrestored.take_if(|backup| lineage.find(&backup.id).is_none());
         (next.record.is_deleting, next.state.deleting) = (false, None);
         if self == Self::Own {

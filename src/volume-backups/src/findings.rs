@@ -9,7 +9,7 @@ use barque_store::Snapshot;
 
 use crate::claims::{self, Claim};
 use crate::lineage::Entry;
-use crate::placement::{WAIT_MINUTES, WAITING};
+use crate::placement::{UNSAVED, WAIT_MINUTES, WAITING};
 use crate::record::message;
 use crate::restores::NO_ROOM;
 use crate::{loads, schedule, uncovered};
@@ -36,6 +36,10 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
                 "join that machine. If none joins for {WAIT_MINUTES} minutes, the volume goes to a present node; \
                  `barque volume abandon --node {node} --restore` does that now"
             ),
+        ),
+        (Phase::Awaiting, Some(why)) if why == UNSAVED => (
+            "has not begun".to_owned(),
+            format!("to start its Pods without that data, run {}", command(claim, "accept", "")),
         ),
         (Phase::Filling, Some(why)) if why.contains(NO_ROOM) => (
             "fails, and its Pods wait".to_owned(),
@@ -122,21 +126,24 @@ fn of_lineage(claim: &Claim) -> Vec<(String, String)> {
             ),
         ));
     }
-    if let Some(damage) = claim.damage().filter(|damage| !damage.is_accepted).last() {
-        let count = lineage.own().filter(|entry| entry.location == damage.location).count();
-        let remedy = if claim.current().is_none_or(|entry| lineage.damage_of(entry).is_some()) {
+    if let Some(corruption) = claim.corruption().filter(|corruption| !corruption.is_accepted).last() {
+        let count = lineage.own().filter(|entry| entry.location == corruption.location).count();
+        let remedy = if claim.current().is_none_or(|entry| lineage.corruption_of(entry).is_some()) {
             format!("run {}, which takes a full backup into a new repository", command(claim, "backup", ""))
         } else {
             format!(
-                "its current backup is in a new repository. Put the object back and run {}, keep the damaged backups \
+                "its current backup is in a new repository. Put the object back and run {}, keep the corrupt backups \
                  with {accept}, or delete them with {}",
                 command(claim, "verify", ""),
-                command(claim, "forget", " --damaged")
+                command(claim, "forget", " --corrupt")
             )
         };
-        let folder = damage.location.folder(&claim.repository);
+        let folder = corruption.location.folder(&claim.repository);
         found.push((
-            format!("its repository {folder} is damaged, so {count} of its backups may not restore: {}", damage.why),
+            format!(
+                "its repository {folder} is corrupt, so {count} of its backups may not restore: {}",
+                corruption.why
+            ),
             remedy,
         ));
     }
@@ -266,7 +273,8 @@ pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> 
         ));
     }
     let count = |is_counted: &dyn Fn(&Claim) -> bool| all.iter().filter(|it| it.holds_data() && is_counted(it)).count();
-    let is_sound = |claim: &Claim| claim.current().is_some_and(|entry| claim.state.lineage.damage_of(entry).is_none());
+    let is_sound =
+        |claim: &Claim| claim.current().is_some_and(|entry| claim.state.lineage.corruption_of(entry).is_none());
     let backed_up = count(&|it| it.is_scheduled() && is_sound(it));
     let live = count(&|it| it.is_scheduled() && it.newest().is_some_and(|backup| backup.consistency == "live"));
     let summary = match count(&|_| true) {

@@ -109,7 +109,8 @@ fn take(snapshot: &Snapshot, claim: &Claim, volume: &Object, task: &Task) -> Job
         keep_days: claim.policy.keep_days,
         max_output_bytes: max_output_bytes(volume),
     };
-    let job = Job::new(task.id.clone(), &task.node, Some((claim.repository.clone(), target)), Kind::Take(take));
+    // A leader of 0.3.0 would mean the first repository by the same task, so the node must begin anew after a handover.
+    let job = Job::new(target.folder(&task.id), &task.node, Some((claim.repository.clone(), target)), Kind::Take(take));
     Job { work: Some(Work::Take(work)), obstacle: (!claim.has_inherited()).then(|| for_catalog(claim)), ..job }
 }
 
@@ -140,6 +141,10 @@ fn restore(snapshot: &Snapshot, claims: &[Claim], claim: &Claim, restore: &Resto
     let obstacle = match restores::awaited(claims, claim, restore) {
         _ if options.leave_empty && !has_jobs(snapshot, node) => {
             Some(Obstacle::Failure(Unavailable::TooOld(node.to_owned()).to_string()))
+        }
+        // The node would take the newest, of which nothing says that it is good.
+        None if prepared.is_some() && backup.is_empty() && name == claim.repository && claim.has_only_foreign() => {
+            Some(Obstacle::Failure("none of its backups is known to be good; name one".to_owned()))
         }
         awaited => prepared.is_none().then(|| awaited.map_or(Obstacle::Catalog, for_catalog)),
     };

@@ -99,11 +99,12 @@ pub fn decide(
         };
         let begun = members.iter().filter_map(|(claim, _)| home(claim)).find(|node| room.contains_key(node));
         let successor = begun.or_else(|| machines.iter().filter(is_candidate).max_by_key(rank).map(Machine::name));
-        taken.extend(successor);
+        taken.extend(successor.filter(|_| members.iter().any(|(_, it)| !it.needs_consent)));
         let is_complete = !machines.is_empty() && (has_waited || machines.len() >= first.nodes);
         for (claim, placement) in members.iter().filter(|(claim, _)| is_free(claim)) {
             let roomiest = room.iter().max_by_key(|(_, room)| **room).map(|(name, _)| *name);
             let decision = match successor.or(roomiest.filter(|_| is_complete && placement.pods.is_empty())) {
+                _ if placement.needs_consent => Decision::Wait(UNSAVED.to_owned()),
                 Some(node) => {
                     room.entry(node).and_modify(|room| *room = room.saturating_sub(placement.bytes));
                     Decision::Node(node.to_owned())
@@ -124,3 +125,5 @@ pub fn decide(
 
 /// How the reason of a [`Decision::Wait`] begins.
 pub const WAITING: &str = "it waits for a machine to take the place";
+/// Or the whole of it.
+pub const UNSAVED: &str = "its data, or the bind mount that it stands for, was in no backup";

@@ -37,7 +37,7 @@ pub fn after(claim: &Claim, job: &Job, report: Result<&BackupJobState, &str>, no
     match (&job.kind, outcome) {
         (Kind::Take(_), Ok((state, _))) if !state.damage.is_empty() => {
             // Any request stays open, and is served in the next repository.
-            found_damage(&mut next, claim.target(), &state.damage);
+            found_corruption(&mut next, claim.target(), &state.damage);
             next.record.task = None;
         }
         (Kind::Take(_), Ok((state, task))) => taken(&mut next, state, task),
@@ -53,7 +53,8 @@ pub fn after(claim: &Claim, job: &Job, report: Result<&BackupJobState, &str>, no
         }
         (Kind::Verify(_), Ok((state, task))) => verified(&mut next, state, task, now),
         (Kind::Verify(_), Err(why)) => {
-            (next.state.verification.task, next.state.verification.failure) = (None, Some(message(why)));
+            let state = &mut next.state.verification;
+            (state.task, state.failure, state.attempted) = (None, Some(message(why)), Some(now));
         }
         (Kind::Load(_), Ok(_)) => (next.state.lineage.unloaded, next.state.load) = (None, Load::default()),
         (Kind::Load(_), Err(why)) => loads::fail(&mut next.state.load, why, now),
@@ -67,9 +68,9 @@ fn drop_missing(claim: &mut Claim, location: Location, task: &BackupTaskState) -
     claim.state.lineage.drop_missing(location, |id| task.backups.iter().any(|backup| backup.id == id))
 }
 
-fn found_damage(claim: &mut Claim, location: Location, why: &str) {
+fn found_corruption(claim: &mut Claim, location: Location, why: &str) {
     let is_needed = location == claim.target() || claim.current().is_some_and(|entry| entry.is_at(location));
-    claim.state.lineage.found_damage(claim.history.epoch(), location, message(why));
+    claim.state.lineage.found_corruption(claim.history.epoch(), location, message(why));
     if is_needed {
         (claim.state.is_due, claim.state.attempts) = (true, Vec::new());
         (claim.state.verification.verified, claim.state.verification.attempted) = (None, None);
@@ -93,8 +94,9 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
     let state = &mut claim.state;
     state.lineage.lost += if is_tagged || others.is_empty() { missing } else { 0 };
     let listed = |backup: &barque_proto::v1::VolumeBackup| {
-        let is_by =
-            |(id, time): &(String, i64)| report.taken_by.get(&backup.id).map_or(*time == backup.time, |it| it == id);
+        let is_by = |(id, time): &(String, i64)| {
+            report.taken_by.get(&backup.id).map_or(*time == backup.time, |it| it.starts_with(id))
+        };
         Listed {
             backup: cleaned(backup),
             is_ours: backup.time == new.time && !is_tagged || state.attempts.iter().any(is_by),
@@ -136,6 +138,7 @@ fn note_unrestored(claim: &mut Claim) {
 fn verified(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState, now: i64) {
     let Some(mut running) = claim.state.verification.task.take() else { return };
     let Some(location) = running.locations.pop() else { return };
+    (claim.state.verification.failure, claim.state.verification.attempted) = (None, Some(now));
     if report.damage.is_empty() {
         let current = claim.current().cloned();
         let missing = drop_missing(claim, location, task);
@@ -147,7 +150,7 @@ fn verified(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState, 
             claim.state.verification.verified = Some(now);
         }
     } else {
-        found_damage(claim, location, &report.damage);
+        found_corruption(claim, location, &report.damage);
     }
     let state = &mut claim.state.verification;
     state.round = state.round.wrapping_add(u32::from(running.locations.is_empty()));
@@ -161,8 +164,10 @@ fn restored(claim: &mut Claim, task: &BackupTaskState) -> Option<()> {
     let owner = Some(restores::source(claim, &restore).0.to_owned()).filter(|name| *name != claim.repository);
     let reported = task.backups.first().map(|backup| Entry { backup: cleaned(backup), owner, ..Entry::default() });
     if let Some(entry) = prepared.entry.or(reported) {
-        let unloaded =
-            Unloaded { backup: entry.id().to_owned(), is_in_volume: !prepared.leaves_empty, is_automatic: true };
+        // The cluster may have gone back to the middle of a restore that ended long ago. A node then says only that.
+        let is_automatic = restore.of_claim.is_none() || task.message.is_empty();
+        let (backup, is_in_volume) = (entry.id().to_owned(), !prepared.leaves_empty);
+        let unloaded = Unloaded { backup, is_in_volume, is_automatic, ..Unloaded::default() };
         let unloaded = entry.is_dump().then_some(unloaded);
         claim.go_back_to(entry, unloaded);
     }

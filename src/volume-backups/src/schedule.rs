@@ -17,8 +17,8 @@ const FIRST_DELAY_SECONDS: u64 = 60;
 const RETRY_SECONDS: (u64, u64) = (60, 15 * 60);
 /// A backup that somebody has asked for goes before scheduled ones, but only once in this time.
 const PRIORITY_SECONDS: u64 = 10 * 60;
-/// Each damaged repository is followed by a full backup, which a bucket that keeps losing objects must not cause forever.
-const MAX_DAMAGED: usize = 3;
+/// Each corrupt repository is followed by a full backup, which a bucket that keeps losing objects must not cause forever.
+const MAX_CORRUPT: usize = 3;
 
 /// Seconds since the claim was created. Here and below, a time in the future counts as just as long ago:
 /// a clock that was ahead must not put off the next backup.
@@ -56,9 +56,9 @@ fn is_valid(claim: &Claim, task: &Task) -> bool {
 
 /// A namespace that keeps deleting claims must not fill the bucket. A claim that has a backup always gets the next.
 fn check_room(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Result<(), String> {
-    if claim.damage().filter(|damage| !damage.is_accepted).count() >= MAX_DAMAGED {
+    if claim.corruption().filter(|corruption| !corruption.is_accepted).count() >= MAX_CORRUPT {
         return Err(format!(
-            "it has {MAX_DAMAGED} damaged repositories; repair the bucket, and run `barque volume accept`"
+            "it has {MAX_CORRUPT} corrupt repositories; repair the bucket, and run `barque volume accept`"
         ));
     }
     if claim.newest().is_some() {

@@ -43,7 +43,7 @@ pub struct State {
 pub struct Verification {
     pub task: Option<VerifyTask>,
     pub is_requested: bool,
-    /// Unix times of the last one's start, and of the last success.
+    /// Unix times of the last start or end, and of the last success. So a slow one leaves time for backups.
     pub attempted: Option<i64>,
     pub verified: Option<i64>,
     /// Counts the successes, and so says which part is next.
@@ -102,6 +102,8 @@ pub struct Placement {
     pub pods: Vec<PodSpec>,
     /// How many nodes the cluster will have.
     pub nodes: usize,
+    /// Its data is in no backup, and nobody has agreed yet to go on without it.
+    pub needs_consent: bool,
 }
 
 impl State {

@@ -12,11 +12,11 @@ use crate::state::VerifyTask;
 pub const PARTS: u32 = 10;
 const RETRY_SECONDS: u64 = 15 * 60;
 
-/// This epoch's repositories, and an inherited one while the claim depends on it. Known damage is looked at on request.
+/// This epoch's repositories, and an inherited one while the claim depends on it. Known corruption is looked at on request.
 pub fn locations(claim: &Claim, is_requested: bool) -> Vec<Location> {
     let lineage = &claim.state.lineage;
     let used = lineage.own().filter(|it| it.location.epoch == claim.epoch() || Some(*it) == claim.current());
-    let due = used.filter(|entry| is_requested || lineage.damage_of(entry).is_none());
+    let due = used.filter(|entry| is_requested || lineage.corruption_of(entry).is_none());
     due.map(|entry| entry.location).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
@@ -57,7 +57,7 @@ pub fn advance(
     let state = &mut claim.state.verification;
     match node {
         Ok(node) if busy.insert(node.clone()) => {
-            (state.task, state.failure) = (Some(VerifyTask { id: new_id(), node, locations, is_whole }), None);
+            state.task = Some(VerifyTask { id: new_id(), node, locations, is_whole });
         }
         Err(why) if is_whole => state.failure = Some(why.to_string()),
         // It stays due, and is a finding if that lasts.

@@ -13,15 +13,15 @@ use crate::{loads, restores};
 pub fn backup(claim: &Claim, entry: &Entry, is_left_behind: bool) -> VolumeBackup {
     let (mut backup, mut shown) = (entry.backup.clone(), BackupLineage::default());
     let is_inherited = entry.location.epoch != claim.epoch();
-    let is_damaged = claim.state.lineage.damage_of(entry).is_some();
+    let is_corrupt = claim.state.lineage.corruption_of(entry).is_some();
     let is_given_up = !is_inherited && entry.owner.is_none() && entry.location != claim.target();
     let notes = [
         (matches!(entry.verdict, Verdict::Shrunk | Verdict::Dismissed), "shrunk"),
         (entry.verdict == Verdict::BeforeLoad, "before load"),
         (entry.verdict == Verdict::Foreign, "foreign"),
         (is_left_behind, "left behind"),
-        (is_damaged, "damaged"),
-        (is_given_up && !is_damaged, "repaired"),
+        (is_corrupt, "corrupt"),
+        (is_given_up && !is_corrupt, "repaired"),
         (is_inherited, "inherited"),
     ];
     shown.notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect();
@@ -52,9 +52,9 @@ pub fn claim(snapshot: &Snapshot, claim: &Claim, now: i64) -> ClaimBackups {
     shown.is_provisional = !claim.has_inherited() || state.is_unlisted;
     (shown.folder, shown.verified) = (claim.target().folder(&claim.repository), verification.verified);
     shown.is_verifying = verification.is_requested || verification.task.as_ref().is_some_and(|task| task.is_whole);
-    let damage = claim.damage().last().map(|damage| format!("a repository is damaged: {}", damage.why));
+    let corruption = claim.corruption().last().map(|corruption| format!("a repository is corrupt: {}", corruption.why));
     let lost = (state.lineage.lost > 0).then(|| format!("the bucket has lost {} backups", state.lineage.lost));
-    shown.verification_failure = verification.failure.clone().or(damage).or(lost);
+    shown.verification_failure = verification.failure.clone().or(corruption).or(lost);
     (shown.loading, shown.load_failures) = (claim.loading().map(str::to_owned), state.load.failures);
     (shown.has_loader, shown.is_anchor) = (loads::is_pending(snapshot, claim), claim.is_anchor());
     view.lineage = Some(shown);

@@ -14,11 +14,13 @@ const BUCKET: &str = "s3://vault/mirror --s3-endpoint http://10.0.0.4:9000 --s3-
 /// A Deployment with a claim of the same name at `/data`.
 fn application(name: &str, annotations: Value) -> [Value; 2] {
     let labels = json!({"app": name});
-    let mounts = json!([{"name": "data", "mountPath": "/data"}]);
+    let mounts =
+        json!([{"name": "data", "mountPath": "/data"}, {"name": "gate", "mountPath": "/gate", "readOnly": true}]);
     // What it finds at its start shows that no Pod ran before the data was there.
     let command = ["sh", "-c", "cat /data/rows >/tmp/at-start; exec sleep 9999"];
+    let gate = json!({"name": "gate", "hostPath": {"path": "/run/gate", "type": "DirectoryOrCreate"}});
     let pod = json!({
-        "terminationGracePeriodSeconds": 1, "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}],
+        "terminationGracePeriodSeconds": 1, "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}, gate],
         "containers": [{"name": "main", "image": docker::IMAGE, "command": command, "volumeMounts": mounts}],
     });
     let template = json!({"metadata": {"labels": labels, "annotations": annotations}, "spec": pod});
@@ -46,7 +48,7 @@ async fn build_cluster(site: &Site) {
     let dump = json!({"barque.dev/backup-command": "cat /data/rows && test ! -e /tmp/broken", "barque.dev/backup-file": "rows"});
     let piped = json!({
         "barque.dev/backup-command": "cat /data/rows | gzip",
-        "barque.dev/restore-command": "test -z \"$(ls /data)\" && sleep 1 && gunzip >/data/rows",
+        "barque.dev/restore-command": "test -z \"$(ls /data)\" && while test -e /gate/closed; do sleep 0.2; done && gunzip >/data/rows",
     });
     let items = [application("files", hooks), application("db", dump), application("loader", piped)].concat();
     let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
@@ -82,13 +84,24 @@ async fn a_bad_backup_does_not_replace_a_good_one(site: &Site) {
     site.refused("h1", "barque volume backup loader", "barque.dev/backup-command exited with 1").await;
     site.sh("h1", &format!("{}; barque volume backup loader", exec("loader", "touch /data/rows"))).await.ok();
     assert_has(&site.sh("h1", "barque cluster status").await.ok(), "has shrunk to 20 B");
-    site.sh("h1", "barque volume restore loader --yes").await.ok();
+    site.sh("h2", "touch /run/gate/closed").await.ok();
+    site.sh("h1", &format!("{KUBECTL} expose deployment loader --port 1")).await.ok();
+    let slices = format!("{KUBECTL} get endpointslices -l kubernetes.io/service-name=loader -o yaml");
+    let meanwhile = async {
+        site.until("h1", "barque volume backups loader | grep 'is being loaded'").await;
+        assert_has(&site.sh("h1", &format!("{KUBECTL} get pods -l app=loader -o yaml")).await.ok(), "LoadingDump");
+        site.until("h1", &format!("! {slices} | grep targetRef")).await;
+        site.refused("h1", "barque volume backup loader", "is not loaded yet").await;
+        site.sh("h2", "rm /run/gate/closed").await.ok();
+    };
+    tokio::join!(site.sh("h1", "barque volume restore loader --yes"), meanwhile).0.ok();
+    site.until("h1", &format!("{slices} | grep 'ready: true'")).await;
     site.sh("h1", &exec("loader", "grep -x 50000 /data/rows")).await.ok();
 
     site.step("the bucket loses an object");
     site.sh("h4", "rm $(find storage -path '*/default/loader/*/data/*' -type f -size +20k)").await.ok();
-    site.until("h1", "barque volume backup loader 2>&1 | grep 'is damaged, so 2 of its backups'").await;
-    site.sh("h1", "barque volume forget loader --damaged --yes; barque volume verify loader").await.ok();
+    site.until("h1", "barque volume backup loader 2>&1 | grep 'is corrupt, so 2 of its backups'").await;
+    site.sh("h1", "barque volume forget loader --corrupt --yes; barque volume verify loader").await.ok();
     site.sh("h1", "barque volume backups loader | grep 'current  *[0-9]* min ago'").await.ok();
 }
 
@@ -223,6 +236,7 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.sh("h3", &format!("{KUBECTL} annotate pvc db barque.dev/backup=false")).await.ok();
     site.until("h3", "barque volume forget db --yes").await;
     assert_eq!(site.sh("h3", "barque volume dump db").await.ok(), "whole\n", "the original might still need it");
-    site.sh("h3", "barque volume forget db --inherited --yes; barque volume forget db --yes").await.ok();
+    site.refused("h3", "barque volume forget db --inherited --yes", "too soon to tell").await;
+    site.sh("h3", "barque volume forget db --inherited --force --yes; barque volume forget db --yes").await.ok();
     assert_eq!(site.sh("h4", "find storage -path '*/default/db/*' -type f").await.ok(), "");
 }

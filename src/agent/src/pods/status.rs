@@ -407,6 +407,7 @@ impl Context<'_> {
             }
         };
         let ready = if containers_ready.0 { self.gates() } else { containers_ready.clone() };
+        let ready = self.loading().unwrap_or(ready);
         let terminating = (false, None, None);
         let pending = self.desired.resize_pending.clone().filter(|_| !self.over);
         let resize = [(RESIZE_PENDING, pending), ("PodResizeInProgress", self.resize_in_progress())];
@@ -464,12 +465,15 @@ impl Context<'_> {
         conditions
     }
 
+    /// The EndpointSlice controller knows this reason.
+    fn loading(&self) -> Option<(bool, Option<String>, Option<String>)> {
+        let mut volumes = self.desired.volumes.iter().filter(|_| !self.over);
+        let (claim, _) = volumes.find(|(_, volume)| super::node_volumes::is_loading(&self.desired.pod, volume))?;
+        let message = format!("the dump of claim {claim} is not loaded yet; see `barque volume backups`");
+        Some((false, Some("LoadingDump".to_owned()), Some(message)))
+    }
+
     fn gates(&self) -> (bool, Option<String>, Option<String>) {
-        let mut volumes = self.desired.volumes.iter();
-        if let Some((claim, _)) = volumes.find(|(_, it)| super::node_volumes::is_loading(&self.desired.pod, it)) {
-            let message = format!("the dump of claim {claim} is not loaded yet; see `barque volume backups`");
-            return (false, Some("LoadingDump".to_owned()), Some(message));
-        }
         let conditions = self.desired.pod.status.as_ref().and_then(|status| status.conditions.as_ref());
         let mut problems = Vec::new();
         for gate in self.desired.spec().readiness_gates.iter().flatten() {

@@ -221,6 +221,13 @@ fn listable<'a>(families: &[String], pods: &'a [Typed<Pod>]) -> Listed<'a> {
     listed.map(|pod| (pod.record.uid(), pods::is_ready(&pod.value))).collect()
 }
 
+/// Whether a restored dump is about to replace the Pod's data. It is not even listed as unready, because a Compose
+/// service's name falls back to such endpoints.
+fn is_loading(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.reason.as_deref() == Some("LoadingDump"))
+}
+
 fn group_endpoints(
     context: &ReconcileContext,
     service: &Typed<Service>,
@@ -234,7 +241,9 @@ fn group_endpoints(
         // A Service without endpoints has one empty slice.
         groups.insert(Group { address_type: family.clone(), ports: Vec::new() }, Vec::new());
     }
-    for pod in pods.iter().filter(|pod| !pods::is_terminal(&pod.value)) {
+    for pod in
+        pods.iter().filter(|pod| !pods::is_terminal(&pod.value) && (publish_not_ready || !is_loading(&pod.value)))
+    {
         let ports: Vec<_> = spec.ports.iter().flatten().filter_map(|port| resolve_port(port, &pod.value)).collect();
         for family in families {
             let Some(address) = address(&pod.value, family) else { continue };

@@ -113,8 +113,8 @@ async fn save(context: &DutyContext, snapshot: &Snapshot, before: &Claim, next: 
     if next.record.failures > before.record.failures {
         warn!(repository, error = next.record.failure, "a volume's backup failed");
     }
-    if let Some(damage) = lineage.damaged.get(before.state.lineage.damaged.len()) {
-        warn!(repository, error = damage.why, "a repository of backups is damaged");
+    if let Some(corruption) = lineage.corrupt.get(before.state.lineage.corrupt.len()) {
+        warn!(repository, error = corruption.why, "a repository of backups is corrupt");
     }
     if let Some((shrunk, _)) = lineage.collapse().filter(|_| before.state.lineage.collapse().is_none()) {
         warn!(repository, backup = shrunk.id(), "a backup is much smaller than the last good one");

@@ -53,10 +53,14 @@ impl Lineage {
         foreign.retain(|backup| !self.knows(backup));
         for backup in foreign {
             self.has_foreign |= oldest.is_none_or(|oldest| backup.time >= oldest);
-            let position = self.entries.iter().take_while(|entry| entry.backup.time > backup.time).count();
-            let entry = Entry { backup: backup.clone(), location, verdict: Verdict::Foreign, ..Entry::default() };
-            self.entries.insert(position, entry);
+            self.add_foreign(backup.clone(), location);
         }
+    }
+
+    /// Lists a backup that is on no line.
+    pub fn add_foreign(&mut self, backup: VolumeBackup, location: Location) {
+        let position = self.entries.iter().take_while(|entry| entry.backup.time > backup.time).count();
+        self.entries.insert(position, Entry { backup, location, verdict: Verdict::Foreign, ..Entry::default() });
     }
 
     /// Takes in a list of 0.3.0, the newest first. Each backup that is newer than the known ones counts as the child

@@ -19,7 +19,7 @@ const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 /// Below this, sizes say nothing. An empty stream is smaller in every compressed format.
 const TINY_BYTES: u64 = 64;
 
-/// One of a claim's restic repositories. Only a cluster in its epoch writes to it, and damage begins a new generation.
+/// One of a claim's restic repositories. Only a cluster in its epoch writes to it, and corruption begins a new generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Location {
     pub epoch: u32,
@@ -51,7 +51,7 @@ pub enum Verdict {
     Dismissed,
     /// A restored dump had not been loaded.
     BeforeLoad,
-    /// This cluster has not asked for it.
+    /// This cluster has no record of taking it.
     Foreign,
 }
 
@@ -100,7 +100,7 @@ impl Entry {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Damage {
+pub struct Corruption {
     pub location: Location,
     pub why: String,
     pub is_accepted: bool,
@@ -115,12 +115,14 @@ pub struct Unloaded {
     pub is_in_volume: bool,
     /// A restore command may load it. That ends once clients may have written without it.
     pub is_automatic: bool,
+    /// The head before it, if the restore has left the files as they were.
+    pub former_head: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Lineage {
-    /// Counts its changes.
+    /// Rises with each change. It follows the store's revision, so it also does after the lineage was deleted.
     pub serial: u64,
     /// Each comes before its parent.
     pub entries: Vec<Entry>,
@@ -129,7 +131,7 @@ pub struct Lineage {
     pub claim_uid: String,
     /// Where backups went last.
     pub location: Location,
-    pub damaged: Vec<Damage>,
+    pub corrupt: Vec<Corruption>,
     /// Snapshots there that are no longer listed, and are yet to be deleted.
     pub doomed: Vec<String>,
     pub unloaded: Option<Unloaded>,
@@ -175,8 +177,8 @@ impl Lineage {
         self.line().find(|entry| entry.is_good())
     }
 
-    pub fn damage_of(&self, entry: &Entry) -> Option<&Damage> {
-        self.damaged.iter().find(|damage| entry.is_at(damage.location))
+    pub fn corruption_of(&self, entry: &Entry) -> Option<&Corruption> {
+        self.corrupt.iter().find(|corruption| entry.is_at(corruption.location))
     }
 
     /// The first collapse that nobody has accepted, and the good backup before it.
@@ -241,16 +243,16 @@ impl Lineage {
         {
             entry.verdict = if latest.as_deref() == Some(entry.id()) { Verdict::Good } else { Verdict::Dismissed };
         }
-        for damage in &mut self.damaged {
-            damage.is_accepted = true;
+        for corruption in &mut self.corrupt {
+            corruption.is_accepted = true;
         }
         (self.unloaded, self.lost, self.has_foreign) = (None, 0, false);
     }
 
-    /// A cluster in `epoch` has found damage. Nothing is added to or removed from that repository any more.
-    pub fn found_damage(&mut self, epoch: u32, location: Location, why: String) {
-        if self.damaged.iter().all(|known| known.location != location) {
-            self.damaged.push(Damage { location, why, is_accepted: false });
+    /// A cluster in `epoch` has found corruption. Nothing is added to or removed from that repository any more.
+    pub fn found_corruption(&mut self, epoch: u32, location: Location, why: String) {
+        if self.corrupt.iter().all(|known| known.location != location) {
+            self.corrupt.push(Corruption { location, why, is_accepted: false });
         }
         for entry in self.entries.iter_mut().filter(|entry| entry.is_at(location)) {
             entry.verified = None;
@@ -260,10 +262,10 @@ impl Lineage {
         }
     }
 
-    /// A repository was read back. Only a reading of all data shows that earlier damage is gone.
+    /// A repository was read back. Only a reading of all data shows that earlier corruption is gone.
     pub fn found_sound(&mut self, location: Location, is_whole: bool, now: i64) {
-        self.damaged.retain(|damage| !is_whole || damage.location != location);
-        if self.damaged.iter().all(|damage| damage.location != location) {
+        self.corrupt.retain(|corruption| !is_whole || corruption.location != location);
+        if self.corrupt.iter().all(|corruption| corruption.location != location) {
             for entry in self.entries.iter_mut().filter(|entry| entry.is_at(location)) {
                 entry.verified = Some(now);
             }

@@ -22,12 +22,22 @@ pub struct Surveyed {
     pub bytes_read: Option<u64>,
     /// The backup that it should get, if the bucket lacks that.
     pub missing: Option<String>,
+    /// The bucket has later backups than the cluster knows, and no catalog that says which is right.
+    pub lacks_catalog: bool,
     pub failure: Option<String>,
 }
 
 impl Surveyed {
     pub fn new(claim: Claim) -> Self {
-        Self { before: claim.clone(), claim, entry: None, bytes_read: None, missing: None, failure: None }
+        Self {
+            before: claim.clone(),
+            claim,
+            entry: None,
+            bytes_read: None,
+            missing: None,
+            lacks_catalog: false,
+            failure: None,
+        }
     }
 }
 
@@ -57,7 +67,7 @@ fn action(snapshot: &Snapshot, request: &PlanRequest, found: &Surveyed) -> Actio
     let may_have_one = claim.current().is_some() || (claim.is_scheduled() && found.failure.is_some());
     if !is_lost(request, claim) {
         Action::Keep
-    } else if found.entry.is_some() || may_have_one {
+    } else if found.entry.is_some() || may_have_one || found.lacks_catalog {
         Action::Restore
     } else if request.is_copy || !claim.holds_data() || is_group_anchor(snapshot, claim) {
         Action::CreateEmpty
@@ -85,7 +95,7 @@ fn restoring(volume: &Object, found: &Surveyed, action: Action, now: i64) -> Obj
     let phase = if node_volumes::node(volume).is_some() { Phase::Awaiting } else { Phase::Unplaced };
     let mut restore = Restore::new(format!("{now}-{}", volume.uid()), phase, found.claim.repository.clone());
     match (&found.entry, found.claim.restore()) {
-        _ if action == Action::CreateEmpty => restore.repository.clear(),
+        _ if action != Action::Restore => restore.repository.clear(),
         (Some(entry), _) => {
             let is_known = found.claim.state.lineage.find(entry.id()).is_some();
             restore.repository = entry.owner.clone().filter(|_| !is_known).unwrap_or(restore.repository);
@@ -99,19 +109,24 @@ fn restoring(volume: &Object, found: &Surveyed, action: Action, now: i64) -> Obj
 
 fn problem(found: &Surveyed, is_expected: bool) -> Option<String> {
     let missing = found.missing.as_ref().map(|id| format!("the bucket lacks its current backup {id}"));
+    let unjudged = "the bucket lacks its catalog, so its later backups are restored only by their ids";
+    let missing = found.lacks_catalog.then(|| unjudged.to_owned()).or(missing);
     let has_none = is_expected && found.entry.is_none();
     found.failure.clone().or(missing).or_else(|| has_none.then(|| barque_restic::Error::NoRepository.to_string()))
 }
 
-fn warnings(found: &Surveyed, action: Action, node: &str) -> Vec<String> {
+fn warnings(found: &Surveyed, action: Action) -> Vec<String> {
     let (claim, lineage, mut all) = (&found.claim, &found.claim.state.lineage, Vec::new());
     if action == Action::Wait {
         let what =
             if claim.is_anchor() { "it stands for a bind mount, which is in no backup" } else { "it has no backup" };
-        all.push(format!("{what}, so its Pods wait until you run `barque volume abandon --node {node} --restore`"));
+        let accept = format!("`barque volume accept {} -n {}`", claim.name(), claim.namespace());
+        all.push(format!("{what}, so its Pods wait until {accept} lets them start without that data"));
     }
     if let Some(entry) = &found.entry {
-        all.extend(lineage.damage_of(entry).map(|damage| format!("its repository is damaged: {}", damage.why)));
+        all.extend(
+            lineage.corruption_of(entry).map(|corruption| format!("its repository is corrupt: {}", corruption.why)),
+        );
         if lineage.own().next().is_some_and(|newest| newest.id() != entry.id()) && found.missing.is_none() {
             all.push(format!("later backups than {} are passed over; `barque volume backups` says why", entry.id()));
         }
@@ -141,16 +156,23 @@ pub fn plan(snapshot: &Snapshot, request: &PlanRequest, all: Vec<Surveyed>) -> R
         let is_expected = found.claim.is_scheduled() && (request.reads_data || action != Action::Keep);
         let named = |text: String| format!("claim {name}: {text}");
         plan.problems.extend(problem(&found, is_expected).map(named));
-        plan.warnings.extend(warnings(&found, action, node.as_deref().unwrap_or_default()).into_iter().map(named));
+        plan.warnings.extend(warnings(&found, action).into_iter().map(named));
         let bytes = found.entry.as_ref().and_then(|entry| entry.backup.bytes).unwrap_or(0);
         if let Some(node) = &node {
             let room = plan.room.entry(node.clone()).or_default();
             *room = room.saturating_add(bytes);
         }
-        if matches!(action, Action::Restore | Action::CreateEmpty) {
+        if action != Action::Keep && (action != Action::Wait || node.is_some()) {
             found.claim.state.placement = node.clone().map(|from| {
                 let zone = snapshot.find("nodes", "", &from).and_then(|it| it.object().label(ZONE)).map(str::to_owned);
-                Placement { from, zone, bytes, pods: constraints(snapshot, &found.claim), nodes: plan.nodes }
+                Placement {
+                    from,
+                    zone,
+                    bytes,
+                    pods: constraints(snapshot, &found.claim),
+                    nodes: plan.nodes,
+                    needs_consent: action == Action::Wait,
+                }
             });
             if volume.annotation(node_volumes::NODE).is_none() {
                 volume = copy::as_node_local(&volume);

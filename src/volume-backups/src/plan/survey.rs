@@ -3,14 +3,14 @@
 use barque_admin::volume_backups::VolumeBackup;
 use barque_backup::{Bucket, S3Error};
 use barque_process::errors::chain;
-use barque_restic::{Backup, Restic};
+use barque_restic::{Backup, Consistency, Restic};
 use futures::future::join_all;
 
 use super::PlanRequest;
 use super::decide::{Surveyed, is_lost, wanted};
 use crate::catalog::{self, CatalogError};
 use crate::claims::Claim;
-use crate::lineage::Location;
+use crate::lineage::{Lineage, Location};
 use crate::record::MAX_BACKUPS;
 use crate::repositories::{self, AccessError};
 
@@ -74,24 +74,51 @@ async fn open(
     }
 }
 
+/// Those that are newer than all that the lineage knows, the newest first.
+async fn later_backups(restic: &Restic, lineage: &Lineage) -> Result<Vec<VolumeBackup>, SurveyError> {
+    let mut found = Vec::new();
+    for listed in restic.backups.iter().take(MAX_BACKUPS).take_while(|it| lineage.find(&it.id).is_none()) {
+        let mut backup = described(listed);
+        // Without a size, an empty dump would pass for a good one.
+        if listed.consistency == Consistency::Command {
+            backup.bytes = Some(restic.bytes_to_restore(listed).await?);
+        }
+        found.push(backup);
+    }
+    Ok(found)
+}
+
 async fn one(request: &PlanRequest, claims: &[Claim], found: &mut Surveyed) -> Result<(), SurveyError> {
     let (s3, claim) = (request.config.s3.as_ref().ok_or(AccessError::NoBucket)?, &mut found.claim);
     let bucket = Bucket::open(s3).map_err(AccessError::from)?;
     let catalog = catalog::read(&bucket, &request.cluster_id, &claim.repository, claim.unread_epochs()).await?;
+    let has_catalog = catalog.is_some();
     claim.inherit(claim.epoch(), catalog);
-    if claim.state.is_unlisted {
-        let restic = open(request, claim, &claim.repository, Location::FIRST).await?;
-        let listed: Vec<VolumeBackup> =
-            restic.iter().flat_map(|it| &it.backups).take(MAX_BACKUPS).map(described).collect();
+    let mut place = (None, if claim.state.is_unlisted { Location::FIRST } else { claim.target() });
+    let mut restic = open(request, claim, &claim.repository, place.1).await?;
+    let listed = match &restic {
+        Some(restic) => later_backups(restic, &claim.state.lineage).await?,
+        None => Vec::new(),
+    };
+    if claim.state.is_unlisted && restic.iter().flat_map(|it| &it.backups).all(|backup| backup.task.is_none()) {
         let (uid, min_percent) = (claim.uid().map(str::to_owned), claim.policy.min_percent);
         claim.state.learn(uid.as_deref(), |lineage| lineage.adopt(&listed, min_percent));
-        claim.state.is_unlisted = false;
+    } else {
+        // Nothing says whether they are good. They can be restored by their ids.
+        found.lacks_catalog = !has_catalog && !listed.is_empty();
+        for backup in listed {
+            claim.state.lineage.add_foreign(backup, place.1);
+        }
     }
+    claim.state.is_unlisted = false;
     found.entry = wanted(claims, claim);
     // A copy of the bucket may be incomplete. Only what is shown here stands in for a missing backup.
     let mut lineage = claim.state.lineage.clone();
     while let Some(entry) = &mut found.entry {
-        let restic = open(request, claim, entry.owner.as_ref().unwrap_or(&claim.repository), entry.location).await?;
+        if place != (entry.owner.clone(), entry.location) {
+            place = (entry.owner.clone(), entry.location);
+            restic = open(request, claim, entry.owner.as_ref().unwrap_or(&claim.repository), entry.location).await?;
+        }
         let find = |id: &str| restic.as_ref()?.backups.iter().find(|backup| backup.id.starts_with(id));
         if let Some((restic, backup)) = restic.as_ref().zip(find(entry.id())) {
             if entry.backup.bytes.is_none() {

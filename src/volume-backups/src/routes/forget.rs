@@ -22,7 +22,7 @@ const DELETE_SLICE: Duration = Duration::from_secs(5);
 
 impl VolumeBackups {
     pub(crate) async fn delete(&self, user: &User, request: DeleteVolumeBackups) -> Result<Deleted, StatusError> {
-        self.forget(user, [&request.namespace, &request.claim, &request.id], Selection::Own).await
+        self.forget(user, [&request.namespace, &request.claim, &request.id], Selection::Own, false).await
     }
 
     pub(crate) async fn delete_some(
@@ -30,12 +30,18 @@ impl VolumeBackups {
         user: &User,
         request: DeleteVolumeRepositories,
     ) -> Result<Deleted, StatusError> {
-        let found = [Selection::Damaged, Selection::Inherited].into_iter().find(|it| it.name() == Some(&request.which));
-        let selection = found.ok_or_else(|| refused("the repositories to delete are `damaged` or `inherited`"))?;
-        self.forget(user, [&request.namespace, &request.claim, &request.id], selection).await
+        let found = [Selection::Corrupt, Selection::Inherited].into_iter().find(|it| it.name() == Some(&request.which));
+        let selection = found.ok_or_else(|| refused("the repositories to delete are `corrupt` or `inherited`"))?;
+        self.forget(user, [&request.namespace, &request.claim, &request.id], selection, request.force).await
     }
 
-    async fn forget(&self, user: &User, name: [&str; 3], selection: Selection) -> Result<Deleted, StatusError> {
+    async fn forget(
+        &self,
+        user: &User,
+        name: [&str; 3],
+        selection: Selection,
+        force: bool,
+    ) -> Result<Deleted, StatusError> {
         let scope = self.scope(user, name[0], &[]).await?;
         let (name, mut deleted) = (name.join("/"), Deleted::default());
         let Some(claim) = scope.claims.iter().find(|it| it.repository == name && it.record != Record::default()) else {
@@ -50,7 +56,10 @@ impl VolumeBackups {
             let listed = bucket.list(Some(self.store.cluster_id())).await.map_err(|error| refused(chain(&error)))?;
             uploads.extend(listed.iter().map(|stored| (stored.epoch.0, stored.name.taken_at.as_second())));
         }
-        selection.check(claim, &scope.claims, &uploads, self.now()).map_err(|why| refused(why.to_string()))?;
+        let wait_minutes = if force { 0 } else { 2 * self.config.every_minutes };
+        selection
+            .check(claim, &scope.claims, &uploads, wait_minutes, self.now())
+            .map_err(|why| refused(why.to_string()))?;
         if !claim.record.is_deleting {
             info!(user = user.name, repository = name, only = selection.name(), "deleting the backups of a volume");
             let mut next = claim.clone();

@@ -178,11 +178,10 @@ impl VolumeBackups {
         let accept = |_: &Scope, claim: &mut Claim| {
             let before = claim.clone();
             claim.accept();
-            if claim.differs_from(&before) {
-                self.check_inherited(claim)
-            } else {
-                Err(refused("the claim has nothing to accept"))
+            if !claim.differs_from(&before) {
+                return Err(refused("the claim has nothing to accept"));
             }
+            if claim.state.lineage == before.state.lineage { Ok(()) } else { self.check_inherited(claim) }
         };
         let [before, _] = self.change(user, ["delete", &request.namespace, &request.claim], accept).await?;
         info!(
@@ -283,7 +282,10 @@ impl VolumeBackups {
             if claim.state.load.task.is_some() {
                 return Err(refused("another restore of the claim is in progress"));
             }
-            let unloaded = Unloaded { backup: entry.id().to_owned(), is_in_volume: false, is_automatic: true };
+            let head = claim.state.lineage.head.clone().filter(|_| claim.has_line());
+            let former_head = claim.unloaded().map_or(head, |earlier| earlier.former_head.clone());
+            let unloaded =
+                Unloaded { backup: entry.id().to_owned(), is_in_volume: false, is_automatic: true, former_head };
             claim.go_back_to(restores::lent(source, entry, claim), Some(unloaded));
             claim.record.restored = Some(id.clone());
             Ok(())
@@ -325,6 +327,20 @@ impl VolumeBackups {
                 };
                 self.change(user, ["delete", &request.namespace, &request.claim], keep).await?;
             }
+            None if claim.unloaded().is_some()
+                && claim.volume.as_ref().is_some_and(|it| node_volumes::node(it).is_none()) =>
+            {
+                let undo = |_: &Scope, claim: &mut Claim| {
+                    let lineage = &mut claim.state.lineage;
+                    lineage.head = lineage.unloaded.take().map_or(lineage.head.clone(), |it| it.former_head);
+                    claim.record.restored = None;
+                    self.check_inherited(claim)
+                };
+                let [mut before, _] = self.change(user, ["delete", &request.namespace, &request.claim], undo).await?;
+                before.restore =
+                    before.restored.take().map(|id| Restore::new(id, Phase::Switching, claim.repository.clone()));
+                return Ok(before);
+            }
             None if loads::is_pending(&scope.snapshot, claim) => {
                 return Err(refused(
                     "its dump is being loaded; to go on with whatever data it has, see `barque volume accept`",
@@ -353,6 +369,9 @@ fn first_phase(scope: &Scope, claim: &Claim, volume: &Object, abandon: bool) -> 
     match present {
         // The volume has no data yet, and gets that of another backup.
         Some(phase @ (Phase::Unplaced | Phase::Filling)) => return Ok(phase),
+        Some(Phase::Awaiting) if claim.state.placement.is_some() && claim.node(&scope.snapshot).is_err() => {
+            return Ok(Phase::Awaiting);
+        }
         Some(Phase::Copying | Phase::Switching) => return Err(refused("another restore of the claim is in progress")),
         _ => {}
     }

@@ -89,13 +89,13 @@ fn a_dump_is_not_loaded_over_what_clients_may_have_written() {
 }
 
 #[test]
-fn damage_begins_a_new_repository_and_is_reported_until_it_is_deleted() {
+fn corruption_begins_a_new_repository_and_is_reported_until_it_is_deleted() {
     let (mut site, mut bucket, _) = begin(1, false);
-    bucket.repositories.get_mut(&(0, 0)).unwrap().is_damaged = true;
+    bucket.repositories.get_mut(&(0, 0)).unwrap().is_corrupt = true;
     let new = site.back_up(&mut bucket, Fault::None);
     assert_eq!((&bucket.repositories[&(0, 1)].snapshots[0].backup.id, site.current()), (&new, Some(new.clone())));
-    assert_finding(&site, "its repository ns/data/ns is damaged, so 1 of its backups may not restore: pack 1");
-    site.change(|claim| *claim = Selection::Damaged.deleted(claim));
+    assert_finding(&site, "its repository ns/data/ns is corrupt, so 1 of its backups may not restore: pack 1");
+    site.change(|claim| *claim = Selection::Corrupt.deleted(claim));
     assert_eq!((site.problems().as_str(), site.current()), ("", Some(new)));
 }
 
@@ -133,10 +133,11 @@ fn inherited_backups_are_deleted_only_when_nobody_needs_them() {
     site.recover(&bucket, &site.cluster.snapshot.clone(), 7, true);
     site.run(&mut bucket, Fault::None);
     let check =
-        |site: &Site, at: i64| Selection::Inherited.check(&site.claim(), &site.cluster.all(), &[(0, at)], site.now);
+        |site: &Site, at: i64| Selection::Inherited.check(&site.claim(), &site.cluster.all(), &[(0, at)], 0, site.now);
     assert_eq!(check(&site, NOW), Err(Refusal::Current(first)));
     site.back_up(&mut bucket, Fault::None);
     assert_eq!([NOW, site.now].map(|at| check(&site, at)), [Ok(()), Err(Refusal::OriginalRuns)]);
+    assert_eq!(Selection::Inherited.check(&site.claim(), &[], &[], 120, site.now), Err(Refusal::TooSoon(60)));
     assert!(Selection::Own.locations(&site.claim()).iter().all(|location| location.epoch == 7));
 }
 
@@ -181,7 +182,7 @@ fn data_that_a_pod_uses_is_backed_up_opted_out_or_a_finding() {
     let (mut site, mut bucket, first) = begin(1, false);
     for (resource, namespace) in [(CLAIMS, "ns"), (VOLUMES, "")] {
         site.cluster.edit(resource, namespace, "data", |it| {
-            it["metadata"]["deletionTimestamp"] = json!("2027-01-15T08:00:00Z")
+            it["metadata"]["deletionTimestamp"] = json!("2027-01-15T08:00:00Z");
         });
     }
     assert_ne!(site.back_up(&mut bucket, Fault::None), first, "a deleted claim lasts as long as its Pod");
@@ -208,4 +209,35 @@ fn data_that_a_pod_uses_is_backed_up_opted_out_or_a_finding() {
         );
         assert_eq!(site.problems().rsplit("in no backup: ").next(), Some(expected));
     }
+}
+
+/// Begins the claim's next job, and ends it some seconds later.
+fn report(site: &mut Site, phase: Reported, message: &str, seconds: i64) {
+    site.cluster.tasks(site.now);
+    let job = crate::jobs::of(&site.cluster.snapshot, &site.cluster.all(), &site.claim()).unwrap();
+    let mut state = barque_proto::v1::BackupJobState::default();
+    state.task = Some(BackupTaskState { phase: phase.into(), message: message.to_owned(), backups: Vec::new() });
+    site.now += seconds;
+    let next = crate::reports::after(&site.claim(), &job, Ok(&state), site.now).unwrap();
+    site.change(|claim| *claim = next);
+}
+
+#[test]
+fn a_slow_verification_that_fails_is_reported_and_leaves_time_for_backups() {
+    let (mut site, mut bucket, first) = begin(1, true);
+    site.now += 24 * HOUR;
+    report(&mut site, Reported::Failed, "timed out", HOUR);
+    site.run(&mut bucket, Fault::None);
+    assert_ne!(site.current(), Some(first));
+    assert_finding(&site, "its backups could not be verified: timed out");
+}
+
+#[test]
+fn a_cluster_that_goes_back_into_a_finished_restore_loads_nothing() {
+    let (mut site, _, _) = begin(1, true);
+    let mut filling = restore(Phase::Filling);
+    filling.of_claim = Some("data".to_owned());
+    site.cluster.set_volume(filling.applied_to(&site.claim().volume.unwrap()));
+    report(&mut site, Reported::Done, "it has happened before", 0);
+    assert!(site.claim().unloaded().is_some() && site.claim().loading().is_none());
 }

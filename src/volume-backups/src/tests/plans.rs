@@ -53,7 +53,8 @@ fn place(cluster: &mut Cluster, machines: &[(&str, u64)], has_waited: bool) -> S
             cluster.set_volume(volume);
         }
     }
-    let planned = cluster.all().into_iter().filter(|claim| claim.state.placement.is_some());
+    let planned =
+        cluster.all().into_iter().filter(|claim| claim.state.placement.as_ref().is_some_and(|it| !it.needs_consent));
     planned.map(|claim| node_volumes::node(&claim.volume.unwrap()).unwrap_or("?").to_owned()).collect()
 }
 
@@ -81,6 +82,13 @@ fn each_lost_nodes_volumes_wait_for_a_machine_of_their_own() {
     assert!(cluster.problems(NOW).contains("take the place of y, with 200 B free; 1 of 2 nodes are there"));
     assert_eq!(place(&mut cluster.clone(), &[("a", 5_000)], true), "aaa?", "a claim without a Pod gets a node too");
     assert_eq!(place(&mut cluster, &[("a", 5_000), ("b", 200)], false), "abab");
+    assert!(cluster.problems(NOW).contains("ns/pin-srv: its restore has not begun: its data, or the bind mount"));
+    for claim in cluster.all() {
+        let mut accepted = claim.clone();
+        accepted.accept();
+        cluster.save(&claim, &accepted);
+    }
+    assert_eq!(place(&mut cluster, &[("a", 1), ("b", 200)], false), "abaab", "the other anchor follows its group");
 
     let mut cluster = lost();
     cluster.edit("pods", "ns", "big", |pod| pod["spec"]["nodeSelector"] = json!({"disk": "ssd"}));

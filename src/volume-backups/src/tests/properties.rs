@@ -19,7 +19,7 @@ enum Step {
     /// Any listed backup, or the one that is chosen.
     Restore(Option<Index>, Fault),
     LoadByHand,
-    Damage,
+    Corruption,
     BackUpCluster,
     /// From its last backup. The original goes on beside a copy.
     RestoreCluster {
@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Accept),
         2 => (any::<Option<Index>>(), select(vec![Fault::None, Fault::Load])).prop_map(|(a, b)| Step::Restore(a, b)),
         2 => Just(Step::LoadByHand),
-        1 => Just(Step::Damage),
+        1 => Just(Step::Corruption),
         1 => Just(Step::BackUpCluster),
         2 => any::<[bool; 2]>().prop_map(|[is_copy, loses_nodes]| Step::RestoreCluster { is_copy, loses_nodes }),
     ]
@@ -70,7 +70,7 @@ impl Observed {
             if backup.bytes < self.good.bytes {
                 self.shrunk = Some(backup);
             } else {
-                assert!(!bucket.find(&backup.id).unwrap().0.is_damaged);
+                assert!(!bucket.find(&backup.id).unwrap().0.is_corrupt);
                 (self.good, self.shrunk) = (backup, None);
             }
         }
@@ -98,9 +98,9 @@ impl Observed {
                 self.site.restore(bucket, id.as_deref(), fault);
             }
             Step::LoadByHand => self.site.load_by_hand(),
-            Step::Damage => {
+            Step::Corruption => {
                 let own = bucket.repositories.range_mut((self.epoch, 0)..(self.epoch + 1, 0));
-                own.last()?.1.is_damaged = true;
+                own.last()?.1.is_corrupt = true;
             }
             Step::BackUpCluster => self.saved = self.site.cluster.snapshot.clone(),
             Step::RestoreCluster { is_copy, loses_nodes } => {

@@ -25,7 +25,7 @@ pub struct Stored {
 pub struct Repository {
     /// The newest first.
     pub snapshots: Vec<Stored>,
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
     /// Copies that failed attempts have left.
     pub garbage: usize,
 }
@@ -226,7 +226,7 @@ impl Site {
                 if fault == Fault::AfterSnapshot {
                     return Err("the node does not respond");
                 }
-                self.taken.extend((!repository.is_damaged).then_some(backup));
+                self.taken.extend((!repository.is_corrupt).then_some(backup));
                 (state.dump_file, state.has_restored_file) = ("dump".to_owned(), self.file.is_some());
             }
             (Kind::Prune(_), _) if fault == Fault::Prune => return Err("locked"),
@@ -246,7 +246,7 @@ impl Site {
             (Kind::Verify(verify), _) => self.parts.push(verify.part),
             _ => panic!("{job:?}"),
         }
-        state.damage = if repository.is_damaged { "pack 1: does not exist" } else { "" }.to_owned();
+        state.damage = if repository.is_corrupt { "pack 1: does not exist" } else { "" }.to_owned();
         state.taken_by = repository.snapshots.iter().map(|it| (it.backup.id.clone(), it.task.clone())).collect();
         let backups = repository.snapshots.iter().map(|it| it.backup.clone()).collect();
         state.task = Some(BackupTaskState { phase: Reported::Done.into(), message: String::new(), backups });

@@ -1,6 +1,7 @@
 //! Streams a dump from the bucket into a Pod's restore command.
 
 use std::path::Path;
+use std::pin::Pin;
 use std::time::Duration;
 
 use barque_api::volume_dumps::RESTORE_COMMAND;
@@ -8,7 +9,7 @@ use barque_proto::v1::{BackupJobState, BackupTask, LoadJob};
 use barque_restic::{Backup, Restic};
 use bollard::exec::{CreateExecOptions, StartExecResults};
 use futures::StreamExt as _;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::commands::{self, COMMAND_HOURS, MESSAGE_BYTES};
@@ -17,11 +18,16 @@ use crate::engine::{Engine, exec};
 use crate::volumes::node_volumes::restore::is_as_restored;
 use crate::volumes::node_volumes::service::place;
 
+/// The command's standard input. It would take its closing for the end of the dump, so the caller keeps this until
+/// [`Node::clean_up`] has stopped the command.
+pub(super) type Input = Option<Pin<Box<dyn AsyncWrite + Send>>>;
+
 pub(super) async fn run(
     node: &Node,
     task: &BackupTask,
     job: &LoadJob,
     scratch: &Path,
+    input: &mut Input,
 ) -> Result<BackupJobState, TaskError> {
     let (engine, volume) = (&node.runtime.shared.engine, task.volume.clone().unwrap_or_default());
     let restic = node.open(task.repository.clone(), scratch, false).await?;
@@ -46,7 +52,7 @@ pub(super) async fn run(
     };
     let exec = engine.docker.create_exec(&commands.container(engine, pod).await?, options).await?.id;
     commands::note_started(&exec, scratch).await?;
-    feed(engine, &exec, &restic, backup).await?;
+    feed(engine, &exec, &restic, backup, input).await?;
     tracing::info!(volume = volume.name, backup = id, "loaded a dump");
     if commands::is_file_name(&job.restored_file) && !volume.path.is_empty() {
         let (path, file) = (place(node.data_dir(), &volume)?, job.restored_file.clone());
@@ -59,15 +65,20 @@ pub(super) async fn run(
     Ok(done(Vec::new(), String::new()))
 }
 
-async fn feed(engine: &Engine, exec: &str, restic: &Restic, backup: &Backup) -> Result<(), TaskError> {
-    let StartExecResults::Attached { mut output, mut input } = engine.docker.start_exec(exec, None).await? else {
+async fn feed(
+    engine: &Engine,
+    exec: &str,
+    restic: &Restic,
+    backup: &Backup,
+    kept: &mut Input,
+) -> Result<(), TaskError> {
+    let StartExecResults::Attached { mut output, input } = engine.docker.start_exec(exec, None).await? else {
         return Err(TaskError::Refused(format!("{RESTORE_COMMAND} cannot be given any input")));
     };
-    let (sender, mut chunks) = mpsc::channel(1);
+    let (input, (sender, mut chunks)) = (kept.insert(input), mpsc::channel::<bytes::Bytes>(1));
     let send = async {
         let write = async {
             while let Some(chunk) = chunks.recv().await {
-                let chunk: bytes::Bytes = chunk;
                 if input.write_all(&chunk).await.is_err() {
                     // The command has ended, and its exit code decides.
                     std::future::pending::<()>().await;
@@ -93,14 +104,11 @@ async fn feed(engine: &Engine, exec: &str, restic: &Restic, backup: &Backup) -> 
             code => Err(TaskError::Refused(commands::exited(RESTORE_COMMAND, code, &printed))),
         }
     };
-    let error = tokio::select! {
-        ended = finish => return ended,
-        error = send => error,
+    tokio::select! {
+        ended = finish => ended,
+        error = send => Err(error),
         () = tokio::time::sleep(Duration::from_hours(COMMAND_HOURS)) => {
-            TaskError::Refused(format!("{RESTORE_COMMAND} has not ended in {COMMAND_HOURS} hours"))
+            Err(TaskError::Refused(format!("{RESTORE_COMMAND} has not ended in {COMMAND_HOURS} hours")))
         }
-    };
-    // Before its input is closed, which it would take for the end of the dump.
-    exec::stop(engine, exec).await?;
-    Err(error)
+    }
 }

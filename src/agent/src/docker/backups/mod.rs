@@ -218,6 +218,7 @@ impl Task {
             Ok((permit, node.scratch().await?))
         };
         let (_permit, scratch) = self.unless_stopped(begin).await?;
+        let mut input = None;
         let work = async {
             match (&task.work, kind) {
                 (Some(Work::Take(options)), None) => take::run(node, &task, options, None, &scratch).await,
@@ -226,12 +227,13 @@ impl Task {
                 }
                 (None, Some(Kind::Prune(job))) => upkeep::prune(node, &task, job, &scratch).await,
                 (None, Some(Kind::Verify(job))) => upkeep::verify(node, &task, job, &scratch).await,
-                (None, Some(Kind::Load(job))) => load::run(node, &task, job, &scratch).await,
+                (None, Some(Kind::Load(job))) => load::run(node, &task, job, &scratch, &mut input).await,
                 _ => Err(TaskError::Refused("the agent does not know this task; upgrade it".to_owned())),
             }
         };
         let outcome = self.unless_stopped(Box::pin(work)).await;
         node.clean_up(scratch).await;
+        drop(input);
         outcome
     }
 }

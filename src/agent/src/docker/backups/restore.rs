@@ -48,7 +48,7 @@ pub(super) async fn run(
     let outcome = async {
         let asking = restore.clone();
         if blocking(move || asking.has_happened()).await? {
-            return Ok(None);
+            return Ok(done(Vec::new(), "it has happened before".to_owned()));
         }
         let backup = task.unless_stopped(copy(node, wanted, options, leaves_empty, &restore, &scratch)).await?;
         task.state.send_modify(|state| state.task.get_or_insert_default().set_phase(Phase::Copied));
@@ -57,9 +57,9 @@ pub(super) async fn run(
         // Not stopped halfway: a failure must mean that the volume is as it was.
         blocking(move || committing.commit(replaces).inspect(|()| drop(lock))).await?;
         tracing::info!(volume = volume.name, backup = backup.as_ref().map(|it| &it.id), "restored a volume");
-        Ok(backup)
+        Ok(done(backup.into_iter().collect(), String::new()))
     };
-    let outcome = outcome.await.map(|backup: Option<VolumeBackup>| done(backup.into_iter().collect(), String::new()));
+    let outcome = outcome.await;
     // The Pods need not wait for the former data to be deleted.
     if let Ok(state) = &outcome {
         task.state.send_replace(state.clone());

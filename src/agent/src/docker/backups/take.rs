@@ -11,7 +11,7 @@ use barque_proto::v1::{BackupJobState, BackupTask, LocalVolume, Presence, TakeJo
 use barque_restic::{Consistency, DATA, Depth, Error, Label, Restic, Summary, expired};
 
 use super::commands::{self, Commands};
-use super::upkeep::{damage_in, damaged};
+use super::upkeep::{corrupt, corruption_in};
 use super::{Node, TaskError, blocking, described, listing};
 use crate::pods::model::{Desired, claim};
 use crate::volumes::node_volumes::restore::{is_as_restored, receipt_of};
@@ -40,7 +40,7 @@ pub(super) async fn run(
     let must_exist = job.is_some_and(|job| job.must_exist);
     let mut restic = match node.open(task.repository.clone(), scratch, !must_exist).await {
         Ok(restic) => restic,
-        Err(error) => return damage_in(&error).filter(|_| must_exist).map(damaged).ok_or(error),
+        Err(error) => return corruption_in(&error).filter(|_| must_exist).map(corrupt).ok_or(error),
     };
     let (mut warnings, mut predecessor_backups) = (Vec::new(), Vec::new());
     if let Err(error) = restic.renew_password().await {
@@ -65,9 +65,12 @@ pub(super) async fn run(
     // restic uploads nothing that its index lists, so a backup succeeds even if the bucket has lost its data.
     if job.is_some() && matches!(taken, Ok(_) | Err(TaskError::Restic(Error::Failed(_) | Error::Bucket(_)))) {
         match restic.check(Depth::Structure).await {
-            Ok(Some(why)) => return Ok(damaged(&why)),
+            Ok(Some(why)) => return Ok(corrupt(&why)),
             Ok(None) => {}
-            Err(error) => taken = taken.and(Err(error.into())),
+            Err(error) => {
+                let why = format!("the check after it failed: {}", chain(&error));
+                return Err(TaskError::Refused(restic.discard(&taken?.0, why).await));
+            }
         }
     }
     let (summary, is_loadable) = taken?;

@@ -8,7 +8,7 @@ use barque_restic::{Depth, Error};
 use super::{Node, TaskError, done, listing};
 
 /// What a failure to open a repository that has had backups says about it.
-pub(super) fn damage_in(error: &TaskError) -> Option<&'static str> {
+pub(super) fn corruption_in(error: &TaskError) -> Option<&'static str> {
     match error {
         TaskError::Restic(Error::NoRepository) => Some("it is missing, or has lost its file `config`"),
         TaskError::Restic(Error::WrongPassword) => Some("no recovery key opens it, or it has lost its key"),
@@ -16,8 +16,8 @@ pub(super) fn damage_in(error: &TaskError) -> Option<&'static str> {
     }
 }
 
-/// The end of a job that has found nothing but damage.
-pub(super) fn damaged(why: &str) -> BackupJobState {
+/// The end of a job that has found nothing but corruption.
+pub(super) fn corrupt(why: &str) -> BackupJobState {
     let mut state = done(Vec::new(), String::new());
     why.clone_into(&mut state.damage);
     state
@@ -48,8 +48,8 @@ pub(super) async fn verify(
 ) -> Result<BackupJobState, TaskError> {
     let restic = match node.open(task.repository.clone(), scratch, false).await {
         Ok(restic) => restic,
-        Err(error) => return damage_in(&error).map(damaged).ok_or(error),
+        Err(error) => return corruption_in(&error).map(corrupt).ok_or(error),
     };
-    let damage = restic.check(Depth::Data(job.part, job.parts)).await?;
-    Ok(damage.map_or_else(|| listing(&restic, String::new()), |why| damaged(&why)))
+    let corruption = restic.check(Depth::Data(job.part, job.parts)).await?;
+    Ok(corruption.map_or_else(|| listing(&restic, String::new()), |why| corrupt(&why)))
 }

@@ -16,12 +16,15 @@ use crate::cmd::output::Output;
 pub struct ForgetArgs {
     #[command(flatten)]
     claim: ClaimArgs,
-    /// Delete only the repositories that were given up for damage.
+    /// Delete only the repositories that were given up for corruption.
     #[arg(long)]
-    damaged: bool,
+    corrupt: bool,
     /// Delete only the backups from before the cluster was restored or recovered. That cluster must be gone for good.
-    #[arg(long, conflicts_with = "damaged")]
+    #[arg(long, conflicts_with = "corrupt")]
     inherited: bool,
+    /// Do not wait two backup periods after the restore, in which a running original would show itself.
+    #[arg(long, requires = "inherited")]
+    force: bool,
     /// Confirm. Without it, only say what would be deleted.
     #[arg(long, short)]
     yes: bool,
@@ -38,10 +41,10 @@ pub async fn run(remote: &Remote, args: &ForgetArgs, output: Output) -> Result<(
         return Err(VolumeError::NoBackup(format!("of claim {namespace}/{claim}")));
     }
     let is_meant = |it: &&VolumeBackup| {
-        is(it, "inherited") == args.inherited && (!args.damaged || is(it, "damaged") || is(it, "repaired"))
+        is(it, "inherited") == args.inherited && (!args.corrupt || is(it, "corrupt") || is(it, "repaired"))
     };
     let (meant, others): (Vec<_>, Vec<_>) = items.iter().flat_map(|item| &item.backups).partition(is_meant);
-    let (count, only) = (meant.len(), args.damaged.then_some("damaged").or(args.inherited.then_some("inherited")));
+    let (count, only) = (meant.len(), args.corrupt.then_some("corrupt").or(args.inherited.then_some("inherited")));
     if only.is_none() && !others.is_empty() {
         output.note(format!(
             "{} backups from before the cluster's restore stay; --inherited deletes those.",
@@ -58,7 +61,7 @@ pub async fn run(remote: &Remote, args: &ForgetArgs, output: Output) -> Result<(
             let id = item.repository.rsplit('/').next().unwrap_or_default().to_owned();
             let reply = match only {
                 Some(only) => {
-                    let request = DeleteVolumeRepositories::request(namespace, claim, only.to_owned(), id);
+                    let request = DeleteVolumeRepositories::request(namespace, claim, only.to_owned(), id, args.force);
                     remote.call_with(request, Options::LONG).await?
                 }
                 None => remote.call_with(DeleteVolumeBackups { namespace, claim, id }, Options::LONG).await?,

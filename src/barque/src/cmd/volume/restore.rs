@@ -93,6 +93,9 @@ async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Ou
     let (mut without_pod, mut has_begun) = (0..POD_POLLS, false);
     loop {
         let found = claim_backups::poll(remote, namespace, claim).await?;
+        if found.restored.is_none() {
+            return Err(VolumeError::Step("the restore was cancelled".to_owned()));
+        }
         let Some(lineage) = found.lineage else { return Ok(()) };
         if lineage.load_failures >= LOAD_ATTEMPTS {
             return Err(VolumeError::Step(format!("{}. It is tried again", found.problem.unwrap_or_default())));
