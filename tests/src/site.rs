@@ -158,7 +158,7 @@ impl Site {
         let script = format!(
             "mkdir -p storage/{bucket}
              setsid '{}' serve s3 --config /dev/null --auth-key barque-test,barque-test-secret --addr {}:9000 \
-                 storage >rclone.log 2>&1 </dev/null &",
+                 --dir-cache-time 250ms storage >rclone.log 2>&1 </dev/null &",
             rclone.display(),
             self.hosts.ipv4(host)
         );

@@ -64,7 +64,7 @@ impl Error {
         } else if let Some(line) = line_with("client.PutObject").or(line_with("create repository at")) {
             Self::Bucket(shortened(line.trim_start_matches("Fatal: ")))
         } else {
-            let first = text.lines().rev().find(|line| line.contains("error for")).into_iter();
+            let first = line_with("error for").into_iter();
             let last = line_with("Fatal").or(text.lines().rev().find(|line| !line.trim().is_empty()));
             let ended = code.map_or_else(|| "it was killed".to_owned(), |code| format!("exit code {code}"));
             Self::Failed(shortened(&first.chain([last.unwrap_or(&ended)]).collect::<Vec<_>>().join("; ")))

@@ -35,6 +35,8 @@ const STALL_MINUTES: u64 = 30;
 const STALL_MINUTES_BETWEEN_HOOKS: u64 = 5;
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
+/// So much of a run of zeros may share blobs with data, and so be written.
+const WRITTEN_ZEROS: u64 = 1 << 20;
 /// The exit code of a backup that lacks some files.
 const INCOMPLETE: i32 = 3;
 
@@ -66,7 +68,7 @@ pub struct Restic {
     pub(crate) scratch: PathBuf,
     pub(crate) cache: Option<PathBuf>,
     /// Its version is 0.14.
-    is_oldest: bool,
+    pub(crate) is_oldest: bool,
     password: usize,
     /// The task of the next backups, and their other tags.
     lineage: Option<(String, String)>,
@@ -316,28 +318,43 @@ impl Restic {
         self.run_exclusive(&["prune", "--quiet"], "").await
     }
 
-    /// The least that [`Restic::restore`] writes. Where holes stay holes, the files' sizes would say too much.
-    pub async fn bytes_to_restore(&self, backup: &Backup) -> Result<u64, Error> {
-        let is_dense = self.is_oldest || backup.consistency == Consistency::Command;
-        let mode = if is_dense { "--mode=restore-size" } else { "--mode=raw-data" };
-        let output =
-            self.run(&["stats", "--json", "--no-lock", "--quiet", mode, &backup.id], "", RETRY_TIMEOUT).await?;
+    /// The size of a backup's files, which is the most that [`Restic::restore`] writes.
+    pub async fn size(&self, backup: &Backup) -> Result<u64, Error> {
+        let output = self.run(&["stats", "--json", "--no-lock", "--quiet", &backup.id], "", RETRY_TIMEOUT).await?;
         let stats: Value = serde_json::from_slice(&output).map_err(|error| Error::Failed(error.to_string()))?;
-        let bytes = stats["total_uncompressed_size"].as_u64().or(stats["total_size"].as_u64());
-        bytes.ok_or_else(|| Error::Failed("it named no size".to_owned()))
+        stats["total_size"].as_u64().ok_or_else(|| Error::Failed("it named no size".to_owned()))
+    }
+
+    /// How much of that it leaves as holes. No index says so: this reads the whole backup.
+    pub async fn bytes_in_holes(&self, backup: &Backup) -> Result<u64, Error> {
+        let (mut holes, mut zeros) = (0, 0);
+        let see = |chunk: &[u8]| {
+            let is_zero = chunk.first() == Some(&0) && chunk[1..] == chunk[..chunk.len() - 1];
+            zeros = if is_zero { zeros + chunk.len() as u64 } else { 0 };
+            holes += zeros.saturating_sub(WRITTEN_ZEROS).min(chunk.len() as u64);
+        };
+        if !self.is_oldest && backup.consistency != Consistency::Command {
+            self.scan(backup, see).await?;
+        }
+        Ok(holes)
     }
 
     /// Reads a backup to its end, and returns the size of what [`Restic::dump`] sends.
     pub async fn read(&self, backup: &Backup) -> Result<u64, Error> {
+        let mut bytes = 0;
+        self.scan(backup, |chunk| bytes += chunk.len() as u64).await?;
+        Ok(bytes)
+    }
+
+    async fn scan(&self, backup: &Backup, mut see: impl FnMut(&[u8])) -> Result<(), Error> {
         let (output, mut chunks) = mpsc::channel::<Bytes>(1);
-        let count = async {
-            let mut bytes = 0;
+        let receive = async {
             while let Some(chunk) = chunks.recv().await {
-                bytes += chunk.len() as u64;
+                see(&chunk);
             }
-            Ok(bytes)
+            Ok(())
         };
-        Ok(tokio::try_join!(async move { self.dump(backup, &output).await }, count)?.1)
+        tokio::try_join!(async move { self.dump(backup, &output).await }, receive).map(drop)
     }
 
     /// Removes stale locks after an error that one has caused. Returns whether another attempt may succeed.

@@ -57,6 +57,8 @@ async fn files_and_streams_come_back_and_a_broken_stream_leaves_no_backup() {
     restic.dump(dump, &output).await.unwrap();
     assert_eq!(chunks.recv().await.unwrap(), "half whole");
 
+    let needed = restic.size(files).await.unwrap() - restic.bytes_in_holes(files).await.unwrap();
+    assert!(if restic.is_oldest { needed > 1 << 24 } else { needed < 2 << 20 }, "{needed}");
     restic.restore(files, &root.join("copy")).await.unwrap();
     let of_copy = |name: &str| root.join("copy").join(DATA).join(name).symlink_metadata().unwrap();
     assert_eq!((of_copy("").mode() & 0o777, of_copy("hard").nlink(), of_copy("soft").is_symlink()), (0o750, 2, true));
@@ -114,7 +116,7 @@ async fn a_lost_or_altered_object_is_corruption_and_a_leftover_is_not() {
         .unwrap();
     let restic = open(root, &["key"], false).await.unwrap();
     assert_eq!(restic.backups[0].task.as_deref(), Some("t1"));
-    assert_eq!(restic.bytes_to_restore(&restic.backups[0]).await.unwrap(), 400_000);
+    assert_eq!(restic.size(&restic.backups[0]).await.unwrap(), 400_000);
 
     let folders = fs::read_dir(root.join("repository/data")).unwrap();
     let packs = folders.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap()).map(|it| it.unwrap().path());

@@ -70,6 +70,17 @@ mod tests {
 
     use super::*;
 
+    /// A running cluster wrote it, after two shrunk backups and a restore.
+    #[test]
+    fn a_stored_catalog_is_read_whole() {
+        let stored = include_bytes!("../../../tests/data/volume-catalog.json");
+        let lineage = parse(stored, "default/data-db-0/ac139f15799f").unwrap();
+        assert_eq!(lineage.line().map(|entry| entry.id()).collect::<Vec<_>>(), ["fb8b8743", "571c9b8c"]);
+        let mut stored: serde_json::Value = serde_json::from_slice(stored).unwrap();
+        stored.as_object_mut().unwrap().remove("current");
+        assert_eq!(json!(lineage), stored);
+    }
+
     #[test]
     fn a_catalog_names_only_backups_of_its_namespace() {
         let owners = ["ns/other/1", "bank/data/1", "ns/other/2", "ns/../1", "ns/a/../../bank/data/1"];

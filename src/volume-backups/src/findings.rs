@@ -84,7 +84,10 @@ fn of_dump(snapshot: &Snapshot, claim: &Claim) -> Option<(String, String)> {
     Some(match &load.failure {
         Some((_, why)) if claim.loading().is_some() => (
             format!("its dump {id} fails to load, and its Pod is not ready: {why}"),
-            format!("correct the Pod's restore command, or restore another backup. To go on without it, run {accept}"),
+            format!(
+                "correct the restore command and delete the Pod, or restore another backup. \
+                 To go on without it, run {accept}"
+            ),
         ),
         _ if load.task.is_some() => (format!("its dump {id} is being loaded"), "wait for it".to_owned()),
         _ if loads::is_pending(snapshot, claim) || (unloaded.is_automatic && !unloaded.is_in_volume && !is_used) => (

@@ -48,7 +48,7 @@ fn has_started(pod: &Object, now: i64) -> bool {
 }
 
 pub fn fail(load: &mut Load, why: &str, now: i64) {
-    *load = Load { task: None, failures: load.failures.saturating_add(1), failure: Some((now, message(why))) };
+    (load.task, load.failures, load.failure) = (None, load.failures.saturating_add(1), Some((now, message(why))));
 }
 
 /// Begins or gives up an attempt.
@@ -64,13 +64,17 @@ pub fn advance(snapshot: &Snapshot, claim: &mut Claim, now: i64, new_id: impl Fn
     }
     pods.retain(|pod| is_running(pod));
     let load = &mut claim.state.load;
-    load.task.take_if(|task| pods.iter().all(|pod| pod.uid() != task.pod_uid));
+    if pods.iter().all(|pod| pod.uid() != load.pod_uid) {
+        // The next Pod may have a corrected command, and does not wait for the failures of this one.
+        *load = Load::default();
+    }
     let pause = (RETRY_SECONDS.0 << load.failures.saturating_sub(1).min(8)).min(RETRY_SECONDS.1);
     if load.task.is_some() || load.failure.as_ref().is_some_and(|(at, _)| now.abs_diff(*at) < pause) {
         return;
     }
     let Some(pod) = pods.iter().find(|pod| has_started(pod, now)) else { return };
     let node = pod.text(&["spec", "nodeName"]);
+    pod.uid().clone_into(&mut load.pod_uid);
     match check_jobs(snapshot, node) {
         Err(why) if pod.has_condition("Ready", "True") => {
             // Its agent does not keep clients away.
@@ -80,7 +84,7 @@ pub fn advance(snapshot: &Snapshot, claim: &mut Claim, now: i64, new_id: impl Fn
         Err(why) => fail(load, &why.to_string(), now),
         // It has not left its Services yet.
         Ok(()) if pod.has_condition("Ready", "True") => {}
-        Ok(()) => load.task = Some(LoadTask { id: new_id(), node: node.to_owned(), pod_uid: pod.uid().to_owned() }),
+        Ok(()) => load.task = Some(LoadTask { id: new_id(), node: node.to_owned() }),
     }
 }
 

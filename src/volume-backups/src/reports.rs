@@ -117,6 +117,10 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
     // The node has looked for the file only if it knew its name.
     let has_looked = entry.is_dump() || (is_tagged && state.lineage.current().is_some_and(|it| it.file.is_some()));
     state.lineage.unloaded.take_if(|unloaded| unloaded.is_in_volume && has_looked && !has_file);
+    if !state.lineage.own().any(|known| known.is_at(location)) {
+        // What was read back so far was in another repository.
+        (state.verification.verified, state.verification.attempted) = (None, None);
+    }
     state.lineage.append(entry, min_percent);
     state.pruning = claim.record.task.as_ref().map(|task| task.id.clone());
     claim.record.warning = (!task.message.is_empty()).then(|| message(&task.message));

@@ -77,6 +77,8 @@ pub struct Prepared {
 #[serde(rename_all = "camelCase", default)]
 pub struct Load {
     pub task: Option<LoadTask>,
+    /// The UID of the Pod that the attempts were in.
+    pub pod_uid: String,
     pub failures: u32,
     /// The last one's Unix time and reason.
     pub failure: Option<(i64, String)>,
@@ -87,7 +89,6 @@ pub struct Load {
 pub struct LoadTask {
     pub id: String,
     pub node: String,
-    pub pod_uid: String,
 }
 
 /// A volume's part in the plan of the cluster's restore.

@@ -99,8 +99,8 @@ async fn a_bad_backup_does_not_replace_a_good_one(site: &Site) {
     site.sh("h1", &exec("loader", "grep -x 50000 /data/rows")).await.ok();
 
     site.step("the bucket loses an object");
-    site.sh("h4", "rm $(find storage -path '*/default/loader/*/data/*' -type f -size +20k)").await.ok();
-    site.until("h1", "barque volume backup loader 2>&1 | grep 'is corrupt, so 2 of its backups'").await;
+    site.sh("h4", "rm $(ls -S storage/vault/site/*/*/default/loader/*/data/*/* | head -n 1)").await.ok();
+    site.until("h1", "barque volume backup loader 2>&1 | grep 'is corrupt, .* does not exist'").await;
     site.sh("h1", "barque volume forget loader --corrupt --yes; barque volume verify loader").await.ok();
     site.sh("h1", "barque volume backups loader | grep 'current  *[0-9]* min ago'").await.ok();
 }

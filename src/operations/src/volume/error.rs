@@ -75,8 +75,8 @@ pub enum VolumeError {
     RestoreFailed(String),
     #[error("the new claim has got no volume on that node, and waits for a Pod; see `kubectl describe pvc {0}`")]
     Unprovisioned(String),
-    #[error("nothing was changed; if the claim's present data is right, pass --yes, and older backups expire again")]
-    UnconfirmedAcceptance,
-    #[error("the verification has failed for {0} of the claims; `barque volume backups` names the repair")]
+    #[error("nothing was changed; pass --yes {0}")]
+    UnconfirmedAcceptance(&'static str),
+    #[error("the verification has failed for {0} of the claims; see `barque volume backups`")]
     NotVerified(usize),
 }

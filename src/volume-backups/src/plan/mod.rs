@@ -141,12 +141,14 @@ impl fmt::Display for RestorePlan {
         for planned in self.claims.iter().filter(|planned| planned.node.is_none()) {
             writeln!(f, "  {}", self.describe(planned))?;
         }
-        if self.room.len() > 1 {
+        if self.room.len() > self.nodes {
+            let total = size(self.room.values().copied().fold(0, u64::saturating_add));
+            writeln!(f, "  Fewer machines are expected, so they need room for {total} together.")?;
+        }
+        if self.room.len().min(self.nodes) > 1 {
             let (nodes, minutes) = (self.nodes, crate::placement::WAIT_MINUTES);
-            writeln!(
-                f,
-                "  Volumes of several nodes share a machine only once {nodes} have joined, or none has for {minutes} minutes."
-            )?;
+            let until = format!("{nodes} have joined, or none has for {minutes} minutes");
+            writeln!(f, "  Volumes of several nodes share a machine only once {until}.")?;
         }
         self.warnings.iter().chain(&self.problems).try_for_each(|line| writeln!(f, "  ! {line}"))
     }

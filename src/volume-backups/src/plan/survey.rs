@@ -81,7 +81,7 @@ async fn later_backups(restic: &Restic, lineage: &Lineage) -> Result<Vec<VolumeB
         let mut backup = described(listed);
         // Without a size, an empty dump would pass for a good one.
         if listed.consistency == Consistency::Command {
-            backup.bytes = Some(restic.bytes_to_restore(listed).await?);
+            backup.bytes = Some(restic.size(listed).await?);
         }
         found.push(backup);
     }
@@ -122,7 +122,7 @@ async fn one(request: &PlanRequest, claims: &[Claim], found: &mut Surveyed) -> R
         let find = |id: &str| restic.as_ref()?.backups.iter().find(|backup| backup.id.starts_with(id));
         if let Some((restic, backup)) = restic.as_ref().zip(find(entry.id())) {
             if entry.backup.bytes.is_none() {
-                entry.backup.bytes = Some(restic.bytes_to_restore(backup).await?);
+                entry.backup.bytes = Some(restic.size(backup).await?);
             }
             if request.reads_data {
                 found.bytes_read = Some(restic.read(backup).await?);

@@ -69,6 +69,9 @@ fn a_dump_that_fails_to_load_keeps_the_pod_unready_and_is_not_replaced() {
     assert_eq!(site.claim().volume.unwrap().annotation(volume_dumps::LOADING), Some(good.as_str()));
     assert_eq!((site.back_up(&mut bucket, Fault::Load), &site.file), (good.clone(), &None));
     assert_finding(&site, "fails to load, and its Pod is not ready: exited with 2");
+    site.cluster.edit("pods", "ns", "db", |pod| pod["metadata"]["uid"] = json!("corrected"));
+    site.cluster.tasks(site.now);
+    assert_finding(&site, "is being loaded");
     assert_ne!(site.back_up(&mut bucket, Fault::None), good);
     assert_eq!((site.bytes, site.problems().as_str()), (FULL, ""));
 }
@@ -136,6 +139,7 @@ fn inherited_backups_are_deleted_only_when_nobody_needs_them() {
         |site: &Site, at: i64| Selection::Inherited.check(&site.claim(), &site.cluster.all(), &[(0, at)], 0, site.now);
     assert_eq!(check(&site, NOW), Err(Refusal::Current(first)));
     site.back_up(&mut bucket, Fault::None);
+    assert_eq!(site.claim().current().unwrap().verified, Some(site.now), "a new repository is read back at once");
     assert_eq!([NOW, site.now].map(|at| check(&site, at)), [Ok(()), Err(Refusal::OriginalRuns)]);
     assert_eq!(Selection::Inherited.check(&site.claim(), &[], &[], 120, site.now), Err(Refusal::TooSoon(60)));
     assert!(Selection::Own.locations(&site.claim()).iter().all(|location| location.epoch == 7));

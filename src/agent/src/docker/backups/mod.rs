@@ -47,6 +47,7 @@ use crate::volumes::{BACKUPS, node_volumes};
 const ABANDONED: Duration = Duration::from_mins(10);
 /// Restores that copy at once, and as many dumps.
 const READERS: usize = 2;
+const MAX_MEASURED: usize = 256;
 /// In the data directory. What restic keeps there is encrypted.
 const CACHE: &str = "agent/restic-cache";
 /// Of a backup's id, as restic shows it.
@@ -80,6 +81,8 @@ struct Node {
     /// One at a time, so that the commands of a Pod with several claims never overlap.
     backups: Semaphore,
     restores: Semaphore,
+    /// By id, the bytes in the holes of backups that did not fit on the disk.
+    holes: Mutex<BTreeMap<String, u64>>,
     /// What an earlier run of the agent has left is gone.
     recovered: CancellationToken,
 }
@@ -87,6 +90,14 @@ struct Node {
 impl Node {
     fn data_dir(&self) -> &Path {
         &self.runtime.shared.engine.data_dir
+    }
+
+    fn remember_holes(&self, backup: &str, bytes: u64) {
+        let mut holes = self.holes.lock();
+        if holes.len() >= MAX_MEASURED {
+            holes.clear();
+        }
+        holes.insert(backup.to_owned(), bytes);
     }
 
     /// A new directory for temporary files and mounts.
@@ -250,7 +261,8 @@ struct Service {
 pub(super) fn add(routes: Routes, runtime: Arc<DockerRuntime>, allowed: Arc<AllowedMasters>) -> Routes {
     let (tasks, shutdown) = (runtime.tasks.clone(), runtime.shutdown.clone());
     let (backups, restores) = (Semaphore::new(1), Semaphore::new(READERS));
-    let node = Arc::new(Node { runtime, backups, restores, recovered: CancellationToken::new() });
+    let node =
+        Arc::new(Node { runtime, backups, restores, holes: Mutex::default(), recovered: CancellationToken::new() });
     let recovering = Arc::clone(&node);
     tasks.spawn(shutdown.run_until_cancelled_owned(async move { recovering.recover().await }));
     let dumps = Arc::new(Semaphore::new(READERS));

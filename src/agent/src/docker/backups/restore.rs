@@ -106,7 +106,17 @@ async fn write(node: &Node, restic: &Restic, backup: &Backup, restore: &Restore)
         _ => return Err(TaskError::Refused("the backup is not that of a volume".to_owned())),
     };
     let (disk, eviction) = (restore.staging(), node.runtime.eviction.lock().clone());
-    room::check(&disk, restic.bytes_to_restore(backup).await?, &eviction).await?;
+    let size = restic.size(backup).await?;
+    if room::check(&disk, size, &eviction).await.is_err() {
+        // Sparse files may fit all the same. A restore is repeated, and must not download the backup each time.
+        let known = node.holes.lock().get(&backup.id).copied();
+        let holes = match known {
+            Some(holes) => holes,
+            None => restic.bytes_in_holes(backup).await?,
+        };
+        node.remember_holes(&backup.id, holes);
+        room::check(&disk, size.saturating_sub(holes), &eviction).await?;
+    }
     tokio::select! {
         restored = restic.restore(backup, &target) => Ok(restored?),
         error = room::exhausted(&disk, &eviction) => Err(error),

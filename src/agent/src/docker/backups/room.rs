@@ -16,19 +16,19 @@ const MARGIN_BYTES: u64 = 256 << 20;
 
 /// A disk that is too small. The leader knows this error by its first words.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "there is no room for the copy: it needs at least {} MiB more, {} MiB are free, and {} MiB must stay free",
-    needed.div_ceil(1 << 20).max(1), available >> 20, reserve >> 20
-)]
-pub(super) struct NoRoom {
-    needed: u64,
-    available: u64,
-    reserve: u64,
+pub(super) enum NoRoom {
+    #[error(
+        "there is no room for the copy: it needs {} MiB, {} MiB are free, and {} MiB must stay free",
+        needed.div_ceil(1 << 20), available >> 20, reserve >> 20
+    )]
+    Before { needed: u64, available: u64, reserve: u64 },
+    #[error("there is no room for the copy: the disk ran short while it was written")]
+    Meanwhile,
 }
 
 fn judge(needed: u64, available: u64, capacity: u64, eviction: &EvictionOptions) -> Result<(), NoRoom> {
     let reserve = eviction.headroom(Signal::NodeFs, capacity) + MARGIN_BYTES.min(capacity / 20);
-    if needed.saturating_add(reserve) > available { Err(NoRoom { needed, available, reserve }) } else { Ok(()) }
+    if needed.saturating_add(reserve) > available { Err(NoRoom::Before { needed, available, reserve }) } else { Ok(()) }
 }
 
 /// Fails unless the directory's disk can take so many bytes without causing an eviction.
@@ -39,12 +39,14 @@ pub(super) async fn check(directory: &Path, needed: u64, eviction: &EvictionOpti
     Ok(judge(needed, available, capacity, eviction)?)
 }
 
-/// Completes when the disk runs short. A size that is known beforehand is only a lower bound, and Pods write too.
+/// Completes when the disk runs short. Small files take more than their size, and Pods write too.
 pub(super) async fn exhausted(directory: &Path, eviction: &EvictionOptions) -> TaskError {
     loop {
         tokio::time::sleep(POLL).await;
-        if let Err(error) = check(directory, 0, eviction).await {
-            return error;
+        match check(directory, 0, eviction).await {
+            Ok(()) => {}
+            Err(TaskError::NoRoom(_)) => return NoRoom::Meanwhile.into(),
+            Err(error) => return error,
         }
     }
 }

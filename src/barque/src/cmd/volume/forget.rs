@@ -51,6 +51,9 @@ pub async fn run(remote: &Remote, args: &ForgetArgs, output: Output) -> Result<(
             others.len()
         ));
     }
+    if let Some(only) = only {
+        output.note(format!("Only the {only} backups are deleted, and {} others stay.", others.len()));
+    }
     if !args.yes {
         return Err(VolumeError::UnconfirmedDeletion(count));
     }

@@ -98,7 +98,10 @@ async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Ou
         }
         let Some(lineage) = found.lineage else { return Ok(()) };
         if lineage.load_failures >= LOAD_ATTEMPTS {
-            return Err(VolumeError::Step(format!("{}. It is tried again", found.problem.unwrap_or_default())));
+            return Err(VolumeError::Step(format!(
+                "the load is tried again, but {}",
+                found.problem.unwrap_or_default()
+            )));
         }
         if lineage.has_loader && !std::mem::replace(&mut has_begun, true) {
             output.note("Loading the dump once its Pod runs; this goes on if the command is interrupted");

@@ -16,21 +16,26 @@ use crate::cmd::output::Output;
 pub struct AcceptArgs {
     #[command(flatten)]
     claim: ClaimArgs,
-    /// Confirm that older backups may expire. Without it, only show the problem.
+    /// Confirm. Without it, only show the problem.
     #[arg(long, short)]
     yes: bool,
 }
 
 pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Result<(), VolumeError> {
     let (namespace, claim) = (args.claim.namespace(remote), &args.claim.claim);
-    let problem = poll(remote, &namespace, claim).await?.problem;
+    let ClaimBackups { problem, restore, .. } = poll(remote, &namespace, claim).await?;
+    let (accepted, effect) = if restore.is_some_and(|restore| restore.repository.is_empty()) {
+        ("the loss of the data", "to start its Pods without that data")
+    } else {
+        ("the present data", "if the claim's present data is right; older backups then expire again")
+    };
     output.note(format!("Claim {namespace}/{claim}: {}", problem.as_deref().unwrap_or("it has no problem")));
     if !args.yes {
-        return Err(VolumeError::UnconfirmedAcceptance);
+        return Err(VolumeError::UnconfirmedAcceptance(effect));
     }
     let before = remote.call(AcceptVolumeBackups::request(namespace.clone(), claim.clone())).await?.body;
     let result = json!({"namespace": namespace, "claim": claim, "accepted": before.problem});
-    output.print(&result, format!("Accepted the present data of claim {namespace}/{claim}."));
+    output.print(&result, format!("Accepted {accepted} of claim {namespace}/{claim}."));
     Ok(())
 }
 
