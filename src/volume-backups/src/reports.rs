@@ -35,9 +35,9 @@ pub fn after(claim: &Claim, job: &Job, report: Result<&BackupJobState, &str>, no
     };
     let mut next = claim.clone();
     match (&job.kind, outcome) {
-        (Kind::Take(_), Ok((state, _))) if !state.damage.is_empty() => {
+        (Kind::Take(_), Ok((state, _))) if !state.corruption.is_empty() => {
             // Any request stays open, and is served in the next repository.
-            found_corruption(&mut next, claim.target(), &state.damage);
+            found_corruption(&mut next, claim.target(), &state.corruption);
             next.record.task = None;
         }
         (Kind::Take(_), Ok((state, task))) => taken(&mut next, state, task),
@@ -143,7 +143,7 @@ fn verified(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState, 
     let Some(mut running) = claim.state.verification.task.take() else { return };
     let Some(location) = running.locations.pop() else { return };
     (claim.state.verification.failure, claim.state.verification.attempted) = (None, Some(now));
-    if report.damage.is_empty() {
+    if report.corruption.is_empty() {
         let current = claim.current().cloned();
         let missing = drop_missing(claim, location, task);
         claim.state.is_due |= claim.current().map(Entry::id) != current.as_ref().map(Entry::id);
@@ -154,7 +154,7 @@ fn verified(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState, 
             claim.state.verification.verified = Some(now);
         }
     } else {
-        found_corruption(claim, location, &report.damage);
+        found_corruption(claim, location, &report.corruption);
     }
     let state = &mut claim.state.verification;
     state.round = state.round.wrapping_add(u32::from(running.locations.is_empty()));

@@ -246,7 +246,7 @@ impl Site {
             (Kind::Verify(verify), _) => self.parts.push(verify.part),
             _ => panic!("{job:?}"),
         }
-        state.damage = if repository.is_corrupt { "pack 1: does not exist" } else { "" }.to_owned();
+        state.corruption = if repository.is_corrupt { "pack 1: does not exist" } else { "" }.to_owned();
         state.taken_by = repository.snapshots.iter().map(|it| (it.backup.id.clone(), it.task.clone())).collect();
         let backups = repository.snapshots.iter().map(|it| it.backup.clone()).collect();
         state.task = Some(BackupTaskState { phase: Reported::Done.into(), message: String::new(), backups });

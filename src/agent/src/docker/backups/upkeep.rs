@@ -19,7 +19,7 @@ pub(super) fn corruption_in(error: &TaskError) -> Option<&'static str> {
 /// The end of a job that has found nothing but corruption.
 pub(super) fn corrupt(why: &str) -> BackupJobState {
     let mut state = done(Vec::new(), String::new());
-    why.clone_into(&mut state.damage);
+    why.clone_into(&mut state.corruption);
     state
 }
 
