@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 pub use barque_chaos::hosts::NetworkNamespace;
-use barque_chaos::hosts::{Bed, BedError, BedOptions, HostSpec, WATCHDOG, WATCHDOG_TIMEOUT};
+use barque_chaos::hosts::{Bed, BedOptions, HostSpec, WATCHDOG, WATCHDOG_TIMEOUT};
 use barque_chaos::{Fault, FaultError, Machines, Program};
 use http::Method;
 use serde_json::{Value, json};
@@ -52,6 +52,12 @@ pub enum Role {
     Spare,
     /// Nothing: a client outside the cluster.
     Outside,
+}
+
+impl Role {
+    fn has_docker(self) -> bool {
+        !matches!(self, Self::Master | Self::Outside)
+    }
 }
 
 /// One of Barque's processes on a host.
@@ -99,6 +105,8 @@ pub struct Plan {
     pub program: Option<PathBuf>,
     /// Environment variables of all masters and agents.
     pub environment: Vec<(&'static str, &'static str)>,
+    /// Whether the hosts have [data disks](Bed::start_with_data_disks), which disk faults need.
+    pub data_disks: bool,
 }
 
 impl Plan {
@@ -158,25 +166,36 @@ impl Hosts {
     /// Boots the hosts with [`docker::IMAGE`] on each engine, and installs nothing.
     /// `None` unless hosts are [`available`].
     pub async fn bare(plan: Plan) -> Option<Self> {
-        Self::boot(plan, Bed::start).await
+        Self::boot(plan, false).await
     }
 
     /// As [`Self::bare`], with systemd as each host's first process, for `barque install`.
     pub async fn with_systemd(plan: Plan) -> Option<Self> {
         tools::SYSTEMD.available().then_some(())?;
-        Self::boot(plan, Bed::start_with_systemd).await
+        Self::boot(plan, true).await
     }
 
-    async fn boot(plan: Plan, start: fn(BedOptions) -> Result<Bed, BedError>) -> Option<Self> {
+    async fn boot(plan: Plan, with_systemd: bool) -> Option<Self> {
         if !available().await {
+            return None;
+        }
+        if plan.data_disks
+            && let Err(error) = Bed::check_data_disks()
+        {
+            crate::missing(&format!("data disks ({error})"));
             return None;
         }
         let specs = plan.roles.iter().zip(1..).map(|(role, number)| {
             let name = format!("h{number}");
-            HostSpec { zone: zone(&name), name, docker: !matches!(role, Role::Master | Role::Outside) }
+            HostSpec { zone: zone(&name), name, docker: role.has_docker() }
         });
         let options = BedOptions { hosts: specs.collect(), routed: plan.routed, ..BedOptions::default() };
-        let bed = start(options).expect("the hosts boot");
+        let bed = match (plan.data_disks, with_systemd) {
+            (true, _) => Bed::start_with_data_disks(options, with_systemd),
+            (false, true) => Bed::start_with_systemd(options),
+            (false, false) => Bed::start(options),
+        };
+        let bed = bed.expect("the hosts boot");
         bed.load_images(&[docker::IMAGE]).expect("the test image loads");
         let program = plan.program.clone().unwrap_or_else(process::barque);
         let hosts =
@@ -322,9 +341,10 @@ impl Hosts {
 
     /// Boots a host if it is off, and starts whatever has run there and does not now. Blocks.
     pub fn revive(&self, host: &str) -> Result<(), FaultError> {
+        let has_docker = self.bed.names().zip(&self.plan.roles).any(|(name, role)| name == host && role.has_docker());
         if self.bed.host(host).is_err() {
             self.bed.boot(host)?;
-        } else if self.disk(host).join("dockerd.log").exists() && self.bed.pids(host, Program::Docker)?.is_empty() {
+        } else if has_docker && self.bed.pids(host, Program::Docker)?.is_empty() {
             self.bed.start_docker(host)?;
         }
         for daemon in [Daemon::Master, Daemon::Agent] {

@@ -47,7 +47,16 @@ impl Site {
 
     /// As [`Site::boot`], with a file for the log.
     pub async fn boot_with(roles: &[Role], log: Option<File>) -> Option<Self> {
-        let hosts = Hosts::with_systemd(Plan { ingress: true, ..Plan::new(roles) }).await?;
+        Self::boot_plan(Plan::new(roles), log).await
+    }
+
+    /// As [`Site::boot_with`], with [`Plan::data_disks`]. [`Site::file`] does not find the files on those.
+    pub async fn boot_with_data_disks(roles: &[Role], log: Option<File>) -> Option<Self> {
+        Self::boot_plan(Plan { data_disks: true, ..Plan::new(roles) }, log).await
+    }
+
+    async fn boot_plan(plan: Plan, log: Option<File>) -> Option<Self> {
+        let hosts = Hosts::with_systemd(Plan { ingress: true, ..plan }).await?;
         let site = Self { hosts, booted: Instant::now(), log, token: OnceLock::new(), node_token: OnceLock::new() };
         std::os::unix::fs::symlink(process::barque(), site.dir().join("barque")).unwrap();
         for host in site.hosts.bed().names() {

@@ -24,7 +24,7 @@ pub enum Program {
 pub enum Fault {
     /// SIGKILL. Healing starts the program again.
     Kill(Program),
-    /// SIGTERM. Healing starts the program again.
+    /// SIGTERM. For Docker, injection waits until it has stopped its containers. Healing starts the program again.
     Terminate(Program),
     /// SIGSTOP.
     Hang(Program),
@@ -40,6 +40,20 @@ pub enum Fault {
     PowerOff,
     /// All CPUs are busy. The machines share them, so it hits all.
     CpuLoad,
+    /// Writes to the program's data directory block.
+    HungDisk(Program),
+    /// The program's data directory has no free space.
+    FullDisk(Program),
+    /// The program's data directory refuses writes, as after an I/O error. Healing reboots a test host.
+    ReadOnlyDisk(Program),
+    /// Exactly two victims lose each other, and reach all others.
+    CutLink,
+    /// Of exactly two victims, the second receives nothing from the first.
+    OneWay,
+    /// The victims lose the cluster port in both directions, and keep their clients. That hits their agents too.
+    NoPeers,
+    /// Each victim is partitioned for ten seconds and connected for ten, again and again.
+    Flap,
 }
 
 impl Fault {
@@ -48,7 +62,7 @@ impl Fault {
         !matches!(self, Self::Kill(_) | Self::Terminate(_))
     }
 
-    /// Whether the rest of a cluster must do without its victims.
+    /// Whether the rest of a cluster must do without its victims. Of the two ends of a link, it keeps one.
     pub fn removes_victims(self) -> bool {
         !matches!(self, Self::Throttle(_) | Self::CpuLoad)
     }
@@ -67,6 +81,13 @@ impl Fault {
             Self::DropOutbound => ("drop all packets from", "stop dropping packets from"),
             Self::PowerOff => ("power off the machine of", "power on the machine of"),
             Self::CpuLoad => ("load all CPUs of", "end the load on"),
+            Self::HungDisk(_) => ("freeze the data disk (fsfreeze --freeze) of", "thaw the data disk of"),
+            Self::FullDisk(_) => ("fill the data disk of", "free the data disk of"),
+            Self::ReadOnlyDisk(_) => ("fail the data disk (mount -o remount,abort) of", "reboot the machine of"),
+            Self::CutLink => ("drop all packets between", "stop dropping packets between"),
+            Self::OneWay => ("drop all packets from the first to the second of", "stop dropping packets between"),
+            Self::NoPeers => ("block the cluster port, inbound and outbound, on", "unblock the cluster port on"),
+            Self::Flap => ("disconnect and reconnect, again and again,", "reconnect"),
         }
     }
 }
@@ -78,6 +99,18 @@ pub enum FaultError {
     /// The machines are processes or namespaces, and no whole hosts.
     #[error("this fault needs test hosts")]
     NeedsHosts,
+    /// The data directory is on a file system that others use too.
+    #[error("disk faults need test hosts that were created with data disks")]
+    NeedsDataDisks,
+    /// A link has two ends.
+    #[error("{0:?} needs exactly two different victims")]
+    NeedsTwoVictims(Fault),
+    /// The machines do not have this fault.
+    #[error("{0:?} cannot be injected here")]
+    Unsupported(Fault),
+    /// Docker has ignored SIGTERM.
+    #[error("Docker has not stopped")]
+    DockerRuns,
     /// There is no process to hit.
     #[error("{program:?} does not run on {machine}")]
     #[non_exhaustive]

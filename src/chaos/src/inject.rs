@@ -1,33 +1,52 @@
 //! How each fault begins and ends. All calls block.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::fault::{Fault, FaultError, Program};
-use crate::machines::Machines;
+use crate::hosts::disks::DataDisk;
+use crate::hosts::wait_until;
+use crate::machines::{Machines, data_disks};
 use crate::throttle::Throttle;
 
 const BUSY_THREADS_PER_CPU: usize = 4;
+const DOCKER_STOP_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// A fault that is on. Dropping it ends only what needs a thread: [`Fault::Throttle`] and [`Fault::CpuLoad`].
+/// A fault that is on. Dropping it ends only [`Fault::Throttle`], [`Fault::CpuLoad`], and the
+/// [`Fault::HungDisk`] of a test host.
 pub struct Injected {
     fault: Fault,
     victims: Vec<String>,
     throttle: Option<Throttle>,
     /// Threads spin while this exists.
     load: Arc<()>,
+    frozen: Vec<DataDisk>,
+}
+
+impl Drop for Injected {
+    fn drop(&mut self) {
+        self.frozen.iter().for_each(DataDisk::thaw);
+    }
 }
 
 /// Injects a fault. The processes of all victims are found first, so that they are hit together.
 pub fn inject(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result<Injected, FaultError> {
     let names = victims.iter().map(|victim| (*victim).to_owned()).collect();
-    let mut injected = Injected { fault, victims: names, throttle: None, load: Arc::new(()) };
+    let mut injected = Injected { fault, victims: names, throttle: None, load: Arc::new(()), frozen: Vec::new() };
     match fault {
         Fault::Kill(program) => signal(&running(machines, victims, program)?, Signal::SIGKILL)?,
-        Fault::Terminate(program) => signal(&running(machines, victims, program)?, Signal::SIGTERM)?,
+        Fault::Terminate(program) => {
+            signal(&running(machines, victims, program)?, Signal::SIGTERM)?;
+            let has_ended = |victim: &&str| machines.pids(victim, program).is_ok_and(|pids| pids.is_empty());
+            // Until then it cannot be started again.
+            if program == Program::Docker && !wait_until(DOCKER_STOP_TIMEOUT, || victims.iter().all(has_ended)) {
+                return Err(FaultError::DockerRuns);
+            }
+        }
         Fault::Hang(program) => signal(&running(machines, victims, program)?, Signal::SIGSTOP)?,
         Fault::Throttle(program) => {
             let pids = running(machines, victims, program)?;
@@ -36,7 +55,17 @@ pub fn inject(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result
             injected.throttle = Some(Throttle::start(set_paused));
         }
         Fault::Partition => machines.partition(victims)?,
-        Fault::DropInbound | Fault::DropOutbound => set_dropping(machines, fault, victims, true)?,
+        Fault::DropInbound | Fault::DropOutbound | Fault::CutLink | Fault::OneWay | Fault::NoPeers | Fault::Flap => {
+            machines.set_network_fault(fault, victims, true)?;
+        }
+        Fault::HungDisk(_) | Fault::FullDisk(_) | Fault::ReadOnlyDisk(_) => {
+            for victim in victims {
+                machines.set_disk_fault(fault, victim, true)?;
+                if let (Fault::HungDisk(_), Ok(bed)) = (fault, machines.bed()) {
+                    injected.frozen.extend(data_disks(bed, fault, victim)?);
+                }
+            }
+        }
         Fault::PowerOff => machines.cut_power(victims)?,
         Fault::CpuLoad => {
             for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) * BUSY_THREADS_PER_CPU {
@@ -54,9 +83,9 @@ pub fn inject(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result
 
 impl Injected {
     /// Ends the fault.
-    pub fn heal(self, machines: &dyn Machines) -> Result<(), FaultError> {
+    pub fn heal(mut self, machines: &dyn Machines) -> Result<(), FaultError> {
         // If this fails, a victim has died. The others are resumed below.
-        let _ = self.throttle.map(Throttle::end);
+        let _ = self.throttle.take().map(Throttle::end);
         heal(machines, self.fault, &self.victims.iter().map(String::as_str).collect::<Vec<_>>())
     }
 }
@@ -78,7 +107,12 @@ pub fn heal(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result<(
             Ok(())
         }
         Fault::Partition => machines.reconnect(victims),
-        Fault::DropInbound | Fault::DropOutbound => set_dropping(machines, fault, victims, false),
+        Fault::DropInbound | Fault::DropOutbound | Fault::CutLink | Fault::OneWay | Fault::NoPeers | Fault::Flap => {
+            machines.set_network_fault(fault, victims, false)
+        }
+        Fault::HungDisk(_) | Fault::FullDisk(_) | Fault::ReadOnlyDisk(_) => {
+            victims.iter().try_for_each(|victim| machines.set_disk_fault(fault, victim, false))
+        }
         Fault::PowerOff => machines.restore_power(victims),
         Fault::CpuLoad => Ok(()),
     }
@@ -103,26 +137,10 @@ fn signal(pids: &[u32], signal: Signal) -> Result<(), FaultError> {
     pids.iter().map(send).fold(Ok(()), Result::and)
 }
 
-fn set_dropping(machines: &dyn Machines, fault: Fault, victims: &[&str], drops: bool) -> Result<(), FaultError> {
-    let (bed, field) = (machines.bed()?, if fault == Fault::DropInbound { "daddr" } else { "saddr" });
-    for victim in victims {
-        let address = bed.ipv4(victim)?;
-        let table = format!("bridge drop_{field}_{}", address.to_bits());
-        let mut rules = format!("add table {table}\ndelete table {table}\n");
-        if drops {
-            let chain = format!("type filter hook forward priority 0; ip {field} {address} drop;");
-            rules.push_str(&format!("table {table} {{ chain one_way {{ {chain} }}; }}\n"));
-        }
-        bed.filter(&rules)?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::UdpSocket;
     use std::process::Command;
-    use std::time::Duration;
 
     use super::*;
     use crate::hosts::{Bed, BedOptions, HostSpec};
@@ -191,12 +209,53 @@ mod tests {
             while received != token && to.recv(&mut received).is_ok() {}
             received == token
         };
-        for (fault, sender, receiver) in [(Fault::DropInbound, &a, &b), (Fault::DropOutbound, &b, &a)] {
-            let injected = inject(&bed, fault, &["a"]).unwrap();
+        for (fault, victims, sender, receiver) in [
+            (Fault::DropInbound, &names[..1], &a, &b),
+            (Fault::DropOutbound, &names[..1], &b, &a),
+            (Fault::OneWay, &names[..], &b, &a),
+        ] {
+            let injected = inject(&bed, fault, victims).unwrap();
             until("the other direction works", || arrives(sender, receiver)).await;
             assert!(!arrives(receiver, sender), "{fault:?}");
             injected.heal(&bed).unwrap();
             until("it is healed", || arrives(receiver, sender)).await;
         }
+        for (fault, victims) in [(Fault::CutLink, &names[..]), (Fault::Flap, &names[..1])] {
+            let injected = inject(&bed, fault, victims).unwrap();
+            until("both directions are lost", || !arrives(&a, &b) && !arrives(&b, &a)).await;
+            injected.heal(&bed).unwrap();
+            until("it is healed", || arrives(&a, &b) && arrives(&b, &a)).await;
+        }
+        assert!(matches!(inject(&bed, Fault::CutLink, &["a"]), Err(FaultError::NeedsTwoVictims(_))));
+        assert!(matches!(inject(&bed, Fault::FullDisk(Program::Master), &["a"]), Err(FaultError::NeedsDataDisks)));
+    }
+
+    #[tokio::test]
+    async fn a_data_disk_fails_keeps_its_files_and_never_stays_frozen() {
+        if let Err(error) = Bed::check(false).and_then(|()| Bed::check_data_disks()) {
+            return barque_prerequisites::missing(&format!("test hosts with data disks ({error})"));
+        }
+        let hosts = vec![HostSpec { name: "a".to_owned(), zone: String::new(), docker: false }];
+        let bed = Bed::start_with_data_disks(BedOptions { hosts, ..BedOptions::default() }, false).unwrap();
+        let path = |name: &str| bed.host("a").unwrap().path("/var/lib/barque").join(name);
+        let write = |name: &str| std::fs::write(path(name), vec![1_u8; 1 << 20]);
+        write("kept").unwrap();
+        for fault in [Fault::FullDisk(Program::Master), Fault::ReadOnlyDisk(Program::Master)] {
+            let injected = inject(&bed, fault, &["a"]).unwrap();
+            assert!(write("new").is_err(), "{fault:?}");
+            injected.heal(&bed).unwrap();
+            write("new").unwrap();
+        }
+        let hung = inject(&bed, Fault::HungDisk(Program::Master), &["a"]).unwrap();
+        let late = path("late");
+        let mut writer = tokio::task::spawn_blocking(move || std::fs::write(late, "x"));
+        assert!(tokio::time::timeout(Duration::from_millis(200), &mut writer).await.is_err());
+        drop(hung);
+        writer.await.unwrap().unwrap();
+
+        let _hung = inject(&bed, Fault::HungDisk(Program::Master), &["a"]).unwrap();
+        inject(&bed, Fault::PowerOff, &["a"]).unwrap().heal(&bed).unwrap();
+        write("new").unwrap();
+        assert!(path("kept").exists());
     }
 }

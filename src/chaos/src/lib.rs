@@ -4,6 +4,7 @@
 //! [`observer`] records what clients notice. Like a client, this crate knows Barque only from outside.
 
 mod fault;
+mod filter;
 pub mod hosts;
 mod inject;
 mod machines;

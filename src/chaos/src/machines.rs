@@ -1,7 +1,10 @@
 //! What faults need of the machines that they hit.
 
-use crate::fault::{FaultError, Program};
+use crate::fault::{Fault, FaultError, Program};
+use crate::filter;
+use crate::hosts::disks::{self, DataDisk};
 use crate::hosts::{Bed, Host};
+use crate::network::Network;
 
 /// Machines by name. Test hosts need only [`Machines::bed`]; others override what they can do. All calls block.
 pub trait Machines {
@@ -42,12 +45,58 @@ pub trait Machines {
     fn restore_power(&self, machines: &[&str]) -> Result<(), FaultError> {
         machines.iter().try_for_each(|machine| Ok(self.bed()?.boot(machine)?))
     }
+
+    /// Begins or ends a fault that drops some IPv4 packets, by the victims' addresses: [`Fault::DropInbound`],
+    /// [`Fault::DropOutbound`], [`Fault::CutLink`], [`Fault::OneWay`], [`Fault::NoPeers`] or [`Fault::Flap`].
+    /// Machines on a [`Network`] can pass the call on to it.
+    fn set_network_fault(&self, fault: Fault, victims: &[&str], on: bool) -> Result<(), FaultError> {
+        let bed = self.bed()?;
+        let addresses = victims.iter().map(|victim| bed.ipv4(victim)).collect::<Result<Vec<_>, _>>()?;
+        Ok(bed.filter(&filter::commands(fault, &addresses, on)?)?)
+    }
+
+    /// Begins or ends [`Fault::HungDisk`], [`Fault::FullDisk`] or [`Fault::ReadOnlyDisk`].
+    /// Test hosts must be on, and have [data disks](Bed::start_with_data_disks).
+    fn set_disk_fault(&self, fault: Fault, machine: &str, on: bool) -> Result<(), FaultError> {
+        for disk in data_disks(self.bed()?, fault, machine)? {
+            match fault {
+                Fault::HungDisk(_) if on => disk.freeze()?,
+                Fault::HungDisk(_) => disk.thaw(),
+                Fault::FullDisk(_) => disk.set_full(on)?,
+                _ if on => disk.abort()?,
+                _ => return self.cut_power(&[machine]).and_then(|()| self.restore_power(&[machine])),
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Machines for Bed {
     fn bed(&self) -> Result<&Bed, FaultError> {
         Ok(self)
     }
+}
+
+impl Machines for Network {
+    fn set_network_fault(&self, fault: Fault, victims: &[&str], on: bool) -> Result<(), FaultError> {
+        let addresses: Vec<_> = victims.iter().map(|victim| self.address(victim)).collect();
+        self.filter(&filter::commands(fault, &addresses, on)?).map_err(|error| FaultError::Machines(error.into()))
+    }
+}
+
+/// The disks that a fault hits on a host.
+pub fn data_disks(bed: &Bed, fault: Fault, machine: &str) -> Result<Vec<DataDisk>, FaultError> {
+    let (Fault::HungDisk(program) | Fault::FullDisk(program) | Fault::ReadOnlyDisk(program)) = fault else {
+        return Err(FaultError::Unsupported(fault));
+    };
+    let directories: &[&str] = match program {
+        Program::Barque => &[disks::MASTER, disks::AGENT],
+        Program::Master => &[disks::MASTER],
+        Program::Agent => &[disks::AGENT],
+        Program::Docker => &[disks::DOCKER],
+        Program::Watchdog => return Err(FaultError::Unsupported(fault)),
+    };
+    directories.iter().map(|directory| bed.data_disk(machine, directory)?.ok_or(FaultError::NeedsDataDisks)).collect()
 }
 
 fn find(host: &Host, program: Program) -> Vec<u32> {
@@ -61,7 +110,11 @@ fn find(host: &Host, program: Program) -> Vec<u32> {
     };
     let is_wanted = |pid: u32| {
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
-        line.is_ok_and(|line| line.split('\0').nth(1).is_some_and(|argument| wanted.contains(&argument)))
+        line.is_ok_and(|line| {
+            // systemd starts Docker without arguments.
+            (program == Program::Docker && line.ends_with("/dockerd\0") && line.matches('\0').count() == 1)
+                || line.split('\0').nth(1).is_some_and(|argument| wanted.contains(&argument))
+        })
     };
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

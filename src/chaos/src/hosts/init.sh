@@ -2,6 +2,7 @@
 # Process 1 of a host. Sets up its mounts, prints its PID as the machine sees it,
 # and reaps orphans until standard input closes. Its exit kills the whole host.
 # With $CGROUP and the script $SYSTEMD_SCRIPT, it becomes systemd instead.
+# Each directory in $DATA_DISKS gets a file system of its own.
 #
 #   init.sh NAME DISK GATEWAY
 set -eu
@@ -29,6 +30,14 @@ for path in /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent 
   [ ! -L $path ] || rm $path
   mkdir -p $path "$disk$path"
   mount --bind "$disk$path" $path
+done
+for path in ${DATA_DISKS:-}; do
+  image=$disk$path.img
+  [ -f "$image" ] || mkfs.ext4 -q -m 0 -E lazy_itable_init,lazy_journal_init "$image" 16G >&2
+  # Until the last boot has released it, a mount would share that boot's errors.
+  timeout 60 sh -c 'while losetup --associated "$0" | grep -q .; do sleep 0.1; done' "$image"
+  mount -t ext4 -o loop,errors=remount-ro,noinit_itable "$image" "$path"
+  rm -df "$path/lost+found"
 done
 mkdir -p "$disk/var/log"
 mount --bind "$disk/var/log" /var/log

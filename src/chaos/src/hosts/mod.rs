@@ -21,6 +21,7 @@
 //! All calls block.
 
 mod addresses;
+pub(crate) mod disks;
 mod distance;
 mod docker;
 mod error;
@@ -44,17 +45,20 @@ use parking_lot::Mutex;
 
 use self::addresses::Port;
 pub use self::addresses::{machine_routes, overlaps};
+use self::disks::DataDisk;
 use self::distance::DelayLine;
 pub use self::distance::Distance;
 pub use self::error::BedError;
 pub use self::host::{Host, NetworkNamespace};
 use self::process::Holder;
+pub(crate) use self::process::wait_until;
 use self::switch::Switch;
 pub use self::systemd::SYSTEMD;
 use self::watchdog::Watchdog;
 pub use self::watchdog::{WATCHDOG, WATCHDOG_TIMEOUT, WatchdogStatus};
 
 const PROGRAMS: [&str; 8] = ["unshare", "nsenter", "setsid", "flock", "ip", "nft", "iptables", "ip6tables"];
+const LOOP_CONTROL: &str = "/dev/loop-control";
 /// What hosts do not share with the machine.
 const PRIVATE: [&str; 4] = ["/etc", "/run", "/var/lib", "/var/log"];
 /// The name of [`Bed::shared_dir`].
@@ -103,6 +107,7 @@ pub struct Bed {
     dir: PathBuf,
     cgroup: String,
     with_systemd: bool,
+    with_data_disks: bool,
     watchdog_timeout: Duration,
 }
 
@@ -116,6 +121,16 @@ impl Bed {
         if with_docker {
             programs.extend([docker::program(), "docker".into()]);
         }
+        Self::check_programs(programs)
+    }
+
+    /// Checks for what [`Bed::start_with_data_disks`] needs besides.
+    pub fn check_data_disks() -> Result<(), BedError> {
+        std::fs::metadata(LOOP_CONTROL).map_err(BedError::io(LOOP_CONTROL))?;
+        Self::check_programs(["mkfs.ext4", "losetup", "fsfreeze", "fallocate"].map(PathBuf::from).to_vec())
+    }
+
+    fn check_programs(programs: Vec<PathBuf>) -> Result<(), BedError> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let missing = |program: &PathBuf| !std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
         programs.into_iter().find(missing).map_or(Ok(()), |program| Err(BedError::MissingProgram(program)))
@@ -123,21 +138,34 @@ impl Bed {
 
     /// Creates the switch and boots all hosts.
     pub fn start(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, false, WATCHDOG_TIMEOUT)
+        Self::create(options, false, false, WATCHDOG_TIMEOUT)
     }
 
     /// As [`Bed::start`], with another timeout than [`WATCHDOG_TIMEOUT`].
     pub fn start_with_watchdog_timeout(options: BedOptions, timeout: Duration) -> Result<Self, BedError> {
-        Self::create(options, false, timeout)
+        Self::create(options, false, false, timeout)
     }
 
     /// As [`Bed::start`], with [`SYSTEMD`] as each host's first process. All of `/etc`, `/var`
     /// and `/usr/local` is then the host's own, and is kept over a reboot.
     pub fn start_with_systemd(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, true, WATCHDOG_TIMEOUT)
+        Self::create(options, true, false, WATCHDOG_TIMEOUT)
     }
 
-    fn create(options: BedOptions, with_systemd: bool, watchdog_timeout: Duration) -> Result<Self, BedError> {
+    /// As [`Bed::start`] or [`Bed::start_with_systemd`], for disk faults: the data directories of the master, the
+    /// agent and Docker are file systems of their own, in sparse files. They are kept over a reboot. The machine
+    /// finds their files with [`Host::path`], and not in [`Bed::disk`].
+    pub fn start_with_data_disks(options: BedOptions, with_systemd: bool) -> Result<Self, BedError> {
+        Self::check_data_disks()?;
+        Self::create(options, with_systemd, true, WATCHDOG_TIMEOUT)
+    }
+
+    fn create(
+        options: BedOptions,
+        with_systemd: bool,
+        with_data_disks: bool,
+        watchdog_timeout: Duration,
+    ) -> Result<Self, BedError> {
         let ports = addresses::assign(&options.hosts, options.routed)?;
         Self::check(options.hosts.iter().any(|host| host.docker))?;
         let cgroup = format!("barque-bed-{:08x}", rand::random::<u32>());
@@ -168,6 +196,7 @@ impl Bed {
             dir,
             cgroup,
             with_systemd,
+            with_data_disks,
             watchdog_timeout,
         };
         std::thread::scope(|scope| {
@@ -206,6 +235,12 @@ impl Bed {
     /// The directory with a host's logs and persistent files, such as `etc/barque`.
     pub fn disk(&self, name: &str) -> Result<PathBuf, BedError> {
         Ok(self.dir.join(&self.slot(name)?.spec.name))
+    }
+
+    /// The data disk at a directory of a running host, if the bed has data disks.
+    pub(crate) fn data_disk(&self, name: &str, directory: &str) -> Result<Option<DataDisk>, BedError> {
+        let (host, disk, init) = (self.host(name)?, self.disk(name)?, Arc::downgrade(&self.slot(name)?.init));
+        Ok(self.with_data_disks.then(|| DataDisk::new(&host, &disk, directory, init)))
     }
 
     /// A host's IPv4 address.
@@ -250,6 +285,9 @@ impl Bed {
         command.args(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]);
         process::append_script(&mut command, "init", include_str!("init.sh")).arg(name).arg(&disk);
         command.arg(slot.port.gateway().ipv4(self.range()).to_string());
+        let data_disks: &[&str] =
+            if self.with_data_disks { &[disks::MASTER, disks::AGENT, disks::DOCKER] } else { &[] };
+        command.env("DATA_DISKS", data_disks.join(" "));
         let init = Holder::start(&mut command, &format!("host {name}"), &disk.join("init.log"))?;
         let host = Host::attach(init.pid);
         let watchdog = Watchdog::open(&host, self.watchdog_timeout)?;
@@ -268,6 +306,9 @@ impl Bed {
 
     /// Starts a host's Docker engine again after it was stopped, and waits for it.
     pub fn start_docker(&self, name: &str) -> Result<(), BedError> {
+        if self.with_systemd {
+            return process::output(self.host(name)?.command("systemctl").args(["start", "docker"]), "").map(drop);
+        }
         docker::start(&self.host(name)?, &self.disk(name)?, &format!("/{}/{name}", self.cgroup))
     }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -61,6 +61,8 @@ pub struct Holder {
     child: Child,
     /// The PID that the script printed when it was ready.
     pub pid: u32,
+    /// Scripts that keep a host's disks frozen, by directory. A process that waits for one cannot be killed.
+    pub freezers: Vec<(PathBuf, Holder)>,
 }
 
 impl Holder {
@@ -70,7 +72,7 @@ impl Holder {
         // Its own process group: a signal to the owner's must not interrupt the clean-up.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).process_group(0);
         let child = command.spawn_unbounded().map_err(BedError::io(command.get_program()))?;
-        let mut holder = Self { child, pid: 0 };
+        let mut holder = Self { child, pid: 0, freezers: Vec::new() };
         let stdout = holder.child.stdout.take().filter(|pipe| {
             wait_until(TIMEOUT, || poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], 1000_u16) == Ok(1))
         });
@@ -83,6 +85,7 @@ impl Holder {
 impl Drop for Holder {
     fn drop(&mut self) {
         drop(self.child.stdin.take());
+        self.freezers.clear();
         wait_until(EXIT_TIMEOUT, || !matches!(self.child.try_wait(), Ok(None)));
     }
 }

@@ -231,6 +231,11 @@ impl Network {
         }
         run("ip", &["netns", "exec", &self.space(at), "nft", &rules]).map(drop)
     }
+
+    /// Applies nftables commands at the bridge.
+    pub(crate) fn filter(&self, rules: &str) -> Result<(), NetworkError> {
+        run("ip", &["netns", "exec", &self.space("hub"), "nft", rules]).map(drop)
+    }
 }
 
 impl Drop for Network {
