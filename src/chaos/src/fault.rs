@@ -70,6 +70,8 @@ impl Fault {
     /// What a person does to a machine to inject it, and to heal it.
     pub fn instructions(self) -> (&'static str, &'static str) {
         match self {
+            Self::Terminate(Program::Docker) => ("stop docker.socket and docker.service on", "start Docker on"),
+            Self::Hang(Program::Docker) => ("pause (kill -STOP) dockerd on", "resume (kill -CONT) dockerd on"),
             Self::Kill(_) => ("kill -9", "start"),
             Self::Terminate(_) => ("stop", "start"),
             Self::Hang(_) => ("pause (kill -STOP)", "resume (kill -CONT)"),

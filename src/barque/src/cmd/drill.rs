@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use barque_devtools::drill::{self, DrillArgs};
+use barque_devtools::drill::{self, DrillArgs, ExtendedDrillArgs};
 use barque_install::restore;
 use clap::Args;
 
@@ -13,7 +13,7 @@ use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
 #[derive(Debug, Args)]
 pub struct DrillCommand {
     #[command(flatten)]
-    pub args: DrillArgs,
+    pub args: ExtendedDrillArgs,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "text")]
     pub output: Output,
@@ -42,8 +42,9 @@ fn fault_flags() -> Vec<clap::Id> {
 
 /// Runs the drill.
 pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
-    args.json |= output == Output::Json;
-    let Some(source) = &restore.restore else { return Ok(drill::run(args).await?) };
+    args.base.json |= output == Output::Json;
+    let Some(source) = &restore.restore else { return Ok(drill::run_extended(args).await?) };
+    let args = args.base;
     let credentials = restore.credentials.credentials();
     let (report, volumes, plan) =
         restore::rehearse_with_plan(source.as_deref(), &credentials, &args.remote, restore.plan.options()).await?;

@@ -2,6 +2,7 @@
 //! running `barque dev`: one line with a name in, or with `unplug` or `plug` and
 //! names with commas in between; one line with the answer out. The request
 //! `list hosts` is answered with JSON; `power-off` and `power-on` take one host.
+//! The commands of `partial.rs` take names too.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tokio::time::timeout;
 use super::hosts::DevHost;
 use super::layout::{Layout, Member};
 use super::process::Processes;
-use super::{DevError, power};
+use super::{DevError, partial, power};
 
 /// Longest request, in bytes.
 const MAX_REQUEST: u64 = 256;
@@ -49,7 +50,7 @@ pub fn listen(
     Ok(tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // One request at a time: starting processes is nothing to hurry.
-            let _ = answer(stream, &layout, &processes, network.as_deref()).await;
+            let _ = answer(stream, &layout, &processes, network.as_ref()).await;
         }
     }))
 }
@@ -58,12 +59,18 @@ async fn answer(
     mut stream: UnixStream,
     layout: &Arc<Layout>,
     processes: &Arc<Mutex<Processes>>,
-    network: Option<&Network>,
+    network: Option<&Arc<Network>>,
 ) -> std::io::Result<()> {
     let mut request = String::new();
     let (read, mut write) = stream.split();
     timeout(REQUEST_TIMEOUT, BufReader::new(read.take(MAX_REQUEST)).read_line(&mut request)).await??;
     let (order, names) = request.trim().split_once(' ').unwrap_or(("", request.trim()));
+    if let Some((fault, on)) = partial::parse(order) {
+        let (layout, network, names) = (Arc::clone(layout), network.cloned(), names.to_owned());
+        let set = tokio::task::spawn_blocking(move || partial::set(&layout, network.as_deref(), fault, &names, on));
+        let line = response(set.await?.map(|()| "done".to_owned()));
+        return write.write_all(line.as_bytes()).await;
+    }
     let members: Result<Vec<&Member>, &str> =
         names.split(',').map(|name| layout.members.iter().find(|member| member.name == name).ok_or(name)).collect();
     let done = match members.as_deref() {
@@ -77,7 +84,7 @@ async fn answer(
         Ok([member]) if order.is_empty() => processes.lock().await.start(member).map(|pid| pid.to_string()),
         Ok(members) => match &layout.bed {
             Some(bed) => partition(order, members, bed),
-            None => pull(order, members, network),
+            None => pull(order, members, network.map(Arc::as_ref)),
         }
         .map(|()| "done".to_owned()),
         Err(name) => Err(DevError::Unknown {
@@ -85,11 +92,14 @@ async fn answer(
             known: layout.members.iter().map(|m| m.name.as_str()).collect::<Vec<_>>().join(", "),
         }),
     };
-    let line = match done {
+    write.write_all(response(done).as_bytes()).await
+}
+
+fn response(done: Result<String, DevError>) -> String {
+    match done {
         Ok(result) => format!("ok {result}\n"),
         Err(error) => format!("error {error}\n"),
-    };
-    write.write_all(line.as_bytes()).await
+    }
 }
 
 /// Pulls the cable of members, or puts it back.
@@ -148,6 +158,11 @@ pub async fn unplug(dir: &Path, names: &[String]) -> Result<(), DevError> {
 /// As [`unplug`].
 pub async fn plug(dir: &Path, names: &[String]) -> Result<(), DevError> {
     ask(dir, &format!("plug {}", names.join(","))).await.map(drop)
+}
+
+/// Begins or ends a fault of `partial.rs` on the machines of members.
+pub async fn set_fault(dir: &Path, fault: barque_chaos::Fault, names: &[&str], on: bool) -> Result<(), DevError> {
+    ask(dir, &format!("{} {}", partial::command(fault, on), names.join(","))).await.map(drop)
 }
 
 /// Cuts the power of hosts.

@@ -9,6 +9,7 @@ mod hosts;
 mod layout;
 mod network;
 mod observe;
+mod partial;
 mod pod_network;
 mod power;
 mod process;
@@ -37,6 +38,7 @@ use self::observe::Observer;
 use self::process::Processes;
 use crate::dev::args::{DevAction, DevArgs};
 
+pub(crate) use self::control::set_fault;
 pub use self::control::{plug, power_off, power_on, restart, unplug};
 
 /// How long the cluster may take until it is ready.

@@ -13,8 +13,9 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::victims::{Master, Means, Target};
-use super::{DrillError, Fault};
+use super::DrillError;
+use super::choice::Choice;
+use super::victims::{Master, Target};
 use crate::dev::{self, DevError};
 
 /// A line of `cluster.json`.
@@ -30,7 +31,7 @@ struct Listed {
 
 impl Listed {
     /// Whether a fault hits it: with a zone its nodes fall.
-    fn falls(&self, fault: Fault, victims: &[Master]) -> bool {
+    fn falls(&self, fault: Choice, victims: &[Master]) -> bool {
         let is_node = self.role == "agent";
         let is_hit = |victim: &Master| if is_node { victim.zone == self.zone } else { victim.name == self.name };
         (!is_node || fault.target() == Target::Zone) && victims.iter().any(is_hit)
@@ -69,11 +70,11 @@ impl DevMembers {
 
     /// A host is partitioned as a whole, so it must have no other master: the check for a
     /// remaining quorum has not counted that one.
-    pub fn hit_by(dir: &Path, fault: Fault, victims: &[Master]) -> Result<Self, DrillError> {
+    pub fn hit_by(dir: &Path, fault: Choice, victims: &[Master]) -> Result<Self, DrillError> {
         let (hit, spared): (Vec<_>, Vec<_>) =
             listed(dir, victims)?.into_iter().partition(|member| member.falls(fault, victims));
         let shares_host = |other: &Listed| other.host.is_some() && hit.iter().any(|member| member.host == other.host);
-        if matches!(fault.means(), Means::PARTITION | Means::POWER_OFF)
+        if fault.means().drops_packets()
             && let Some(other) = spared.iter().find(|other| other.role != "agent" && shares_host(other))
         {
             let problem = format!("{} would be partitioned too: give each master its own host", other.name);
@@ -159,6 +160,7 @@ impl Machines for DevMembers {
 mod tests {
     use serde_json::json;
 
+    use super::super::Fault;
     use super::*;
 
     fn master(name: &str, zone: &str) -> Master {
@@ -178,7 +180,10 @@ mod tests {
                 line("sim-2", "agent", "b"),
             ]);
             let all: Vec<Listed> = serde_json::from_value(all).unwrap();
-            all.into_iter().filter(|member| member.falls(fault, victims)).map(|member| member.name).collect()
+            all.into_iter()
+                .filter(|member| member.falls(Choice::Whole(fault), victims))
+                .map(|member| member.name)
+                .collect()
         };
         assert_eq!(hit_by(Fault::KillZone, &[master("m1", "a")]), ["m1", "sim-1"]);
         assert_eq!(hit_by(Fault::KillLeader, &[master("m1", "a")]), ["m1"]);

@@ -1,6 +1,6 @@
 //! Takes a fault to where the masters run: `barque dev`, Docker, a command, or a person.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,13 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use super::choice::Choice;
 use super::dev_members::DevMembers;
 use super::docker::Docker;
+use super::report::name;
 use super::victims::{Master, Means, Target};
 use super::{DrillArgs, DrillError, Fault};
+use crate::dev;
 
 /// For `--inject` and `--heal`, which may wait for a machine to boot.
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(30);
@@ -59,15 +62,16 @@ impl Injector {
     /// # Errors
     /// When options that belong together are not given together, or containers
     /// are missing.
-    pub async fn new(args: &DrillArgs, members: &[Master]) -> Result<Self, DrillError> {
-        let commanded = args.faults.contains(&Fault::CommandLeader);
+    pub async fn new(args: &DrillArgs, chosen: &[Choice], members: &[Master]) -> Result<Self, DrillError> {
+        let commanded = chosen.contains(&Choice::Whole(Fault::CommandLeader));
         if commanded != (args.inject.is_some() && args.heal.is_some()) {
             return Err(DrillError::Fault(
                 "the fault command-leader needs --inject and --heal, which nothing else uses".to_owned(),
             ));
         }
-        let injected = |fault: &Fault| if let Means::Inject(fault) = fault.means() { Some(fault) } else { None };
-        let faults: Vec<barque_chaos::Fault> = args.faults.iter().filter_map(injected).collect();
+        chosen.iter().try_for_each(|fault| check_partial(args, *fault))?;
+        let injected = |fault: &Choice| if let Means::Inject(fault) = fault.means() { Some(fault) } else { None };
+        let faults: Vec<barque_chaos::Fault> = chosen.iter().filter_map(injected).collect();
         if let Some(dir) = &args.dir
             && faults.contains(&barque_chaos::Fault::PowerOff)
             && !DevMembers::have_hosts(dir)?
@@ -87,7 +91,7 @@ impl Injector {
     ///
     /// # Errors
     /// When that is not possible.
-    pub async fn begin(&self, entry: &Remote, named: Fault, victims: &[Master]) -> Result<Instant, DrillError> {
+    pub async fn begin(&self, entry: &Remote, named: Choice, victims: &[Master]) -> Result<Instant, DrillError> {
         let began = Instant::now();
         match (named.means(), &self.place) {
             (Means::Transfer, _) => {
@@ -103,6 +107,14 @@ impl Injector {
                     *self.active.lock().await = Some(Active::ThrottledContainers(throttle));
                 }
                 return Ok(hit);
+            }
+            (Means::Inject(fault), Place::Dev(dir)) if matches!(named, Choice::Partial(_)) => {
+                // It refuses a host with another master.
+                DevMembers::hit_by(dir, named, victims)?;
+                set_partial(dir, fault, victims, true).await?;
+                if named.means().hits_docker() {
+                    return Ok(began);
+                }
             }
             (Means::Inject(fault), Place::Dev(dir)) => {
                 let members = DevMembers::hit_by(dir, named, victims)?;
@@ -127,7 +139,7 @@ impl Injector {
     ///
     /// # Errors
     /// When that is not possible.
-    pub async fn end(&self, named: Fault, victims: &[Master]) -> Result<(), DrillError> {
+    pub async fn end(&self, named: Choice, victims: &[Master]) -> Result<(), DrillError> {
         let fault = match named.means() {
             Means::Transfer => return Ok(()),
             Means::Command => return command(self.heal.as_deref().unwrap_or_default(), &victims[0]).await,
@@ -143,11 +155,34 @@ impl Injector {
         });
         match (&self.place, healing.await?) {
             (Place::Elsewhere, _) => guide(fault.instructions().1, named, victims).await,
+            (Place::Dev(dir), _) if matches!(named, Choice::Partial(_)) => {
+                set_partial(dir, fault, victims, false).await
+            }
             // If throttling has failed, a container may still be paused.
             (Place::Docker(docker), None | Some(Err(_))) => docker.end(fault, victims).await,
             (_, healed) => healed.transpose().map(drop).map_err(failed),
         }
     }
+}
+
+/// Refuses a partial fault where it cannot be injected, or not be healed.
+fn check_partial(args: &DrillArgs, fault: Choice) -> Result<(), DrillError> {
+    let hits_docker = fault.means().hits_docker();
+    let why = if matches!(fault, Choice::Partial(_)) && args.docker.is_some() {
+        "cannot be injected with --docker: leave that out to inject it by hand"
+    } else if hits_docker && (args.stateful.is_some() || args.stateful_dir.is_some()) {
+        "cannot be used with a stateful writer: fencing may reset its machine"
+    } else if hits_docker && !args.dir.as_deref().map_or(Ok(true), DevMembers::have_hosts)? {
+        "needs a cluster of `barque dev --hosts`"
+    } else {
+        return Ok(());
+    };
+    Err(DrillError::Fault(format!("the fault {} {why}", name(fault))))
+}
+
+async fn set_partial(dir: &Path, fault: barque_chaos::Fault, victims: &[Master], on: bool) -> Result<(), DrillError> {
+    let names: Vec<&str> = victims.iter().map(|victim| victim.name.as_str()).collect();
+    dev::set_fault(dir, fault, &names, on).await.map_err(|error| DrillError::Fault(errors::chain(&error)))
 }
 
 fn failed(error: FaultError) -> DrillError {
@@ -171,7 +206,7 @@ async fn command(line: &str, victim: &Master) -> Result<(), DrillError> {
     run.output().await.map(drop).map_err(|error| DrillError::Fault(format!("{line}: {error}")))
 }
 
-async fn guide(what: &str, fault: Fault, victims: &[Master]) -> Result<(), DrillError> {
+async fn guide(what: &str, fault: Choice, victims: &[Master]) -> Result<(), DrillError> {
     let mut names: Vec<_> = victims.iter().map(|victim| format!("{} ({})", victim.name, victim.url)).collect();
     if fault.target() == Target::Zone {
         names.push(format!("the nodes of zone {:?}", victims[0].zone));

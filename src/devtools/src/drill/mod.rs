@@ -4,6 +4,7 @@
 //! to a web application show what that application's users would notice.
 
 mod application;
+mod choice;
 mod dev_members;
 mod docker;
 mod endpoint;
@@ -30,6 +31,8 @@ use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_chaos::observer::{Endpoint, Load, revision};
 use barque_history::{register, revisions, watches};
 use barque_process::{errln, out, outln};
+use choice::Choice;
+pub use choice::ExtendedDrillArgs;
 use clap::{Args, ValueEnum};
 use endpoint::MasterEndpoint;
 use faults::Injector;
@@ -41,7 +44,7 @@ use serde_json::{Value, json};
 use stateful::Stateful;
 use steady::Steady;
 use tokio::task::JoinSet;
-use victims::{Cluster, Means};
+use victims::Cluster;
 
 /// A round ends when a write was acknowledged; this is how long it may take.
 const ROUND_DEADLINE: Duration = Duration::from_mins(1);
@@ -231,6 +234,13 @@ pub enum DrillError {
 /// # Errors
 /// When it cannot be done, and when the cluster failed it.
 pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
+    run_extended(ExtendedDrillArgs { base: args, faults: Vec::new() }).await
+}
+
+/// As [`run`], with all values of `--faults`.
+pub async fn run_extended(extended: ExtendedDrillArgs) -> Result<(), DrillError> {
+    let ExtendedDrillArgs { base: args, faults } = extended;
+    let faults: Vec<Choice> = args.faults.iter().copied().map(Choice::Whole).chain(faults).collect();
     let entry = Remote::open(&args.remote)?;
     if let Some(path) = &args.html {
         // Fails before the first fault, and leaves an earlier report as it is.
@@ -238,7 +248,7 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
         opened.map_err(|source| DrillError::Page { path: path.clone(), source })?;
     }
     let cluster = Cluster::settled(&entry, START_DEADLINE).await?;
-    let injector = Injector::new(&args, &cluster.members).await?;
+    let injector = Injector::new(&args, &faults, &cluster.members).await?;
     let masters: Vec<Arc<dyn Endpoint>> = cluster
         .members
         .iter()
@@ -252,7 +262,7 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
     let namespace = format!("barque-drill-{:08x}", rand::random::<u32>());
     let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
     let created = entry.json(Method::POST, "/api/v1/namespaces", Some(&object)).await?;
-    let outcome = rounds(&args, &entry, masters, &namespace, &injector, revision(&created)).await;
+    let outcome = rounds(&args, &faults, &entry, masters, &namespace, &injector, revision(&created)).await;
     let path = format!("/api/v1/namespaces/{namespace}");
     // On a new connection: after an aborted round the old one may lead to a machine that lost power.
     let entry = Remote::open(&args.remote).unwrap_or(entry);
@@ -277,6 +287,7 @@ pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
 /// All rounds, and what came of them.
 async fn rounds(
     args: &DrillArgs,
+    faults: &[Choice],
     entry: &Remote,
     masters: Vec<Arc<dyn Endpoint>>,
     namespace: &str,
@@ -308,13 +319,13 @@ async fn rounds(
     let mut pods_before = pods(entry, namespace).await?;
     let runner = Runner { args, entry, injector, load: &load, nodes: &nodes, application, stateful: stateful.as_ref() };
     let (mut rounds, mut disturbed_pods) = (Vec::new(), Vec::new());
-    for (fault, number) in args.faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
+    for (fault, number) in faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
         let (round, hit) = runner.run(fault, number).await?;
         if !args.json {
             outln!("{}", round.line());
         }
-        if fault.means() == Means::POWER_OFF {
-            // Pods go down with their machine. Their replacements are checked from now on.
+        if fault.means().costs_pods() {
+            // Pods go down with their machine or its Docker. Their replacements are checked from now on.
             let mut now = pods(entry, namespace).await?;
             for pods in [&mut pods_before, &mut now] {
                 pods.retain(|_, (node, _)| hit.iter().all(|hit| hit.name != *node));

@@ -12,6 +12,7 @@ use barque_process::errln;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::Application;
+use super::choice::Choice;
 use super::faults::Injector;
 use super::impact::Impact;
 use super::nodes::{self, Node};
@@ -19,7 +20,7 @@ use super::recording::Recording;
 use super::report::Round;
 use super::stateful::Stateful;
 use super::victims::{Cluster, Means, Target};
-use super::{DrillArgs, DrillError, Fault, ROUND_DEADLINE};
+use super::{DrillArgs, DrillError, ROUND_DEADLINE};
 
 /// Between two looks at what a fault did.
 const LOOK_PAUSE: Duration = Duration::from_millis(5);
@@ -27,6 +28,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(5);
 const STEADY: Duration = Duration::from_millis(1500);
 /// For a machine to boot and its master to catch up.
 const BOOT_TIMEOUT: Duration = Duration::from_mins(10);
+/// A shorter flap would be one partition.
+const SHORTEST_FLAP: Duration = Duration::from_secs(30);
 
 /// What all rounds share.
 pub struct Runner<'a> {
@@ -41,14 +44,14 @@ pub struct Runner<'a> {
 
 impl Runner<'_> {
     /// Runs a round, and waits until all masters are back. Also returns the nodes at the victims' place.
-    pub async fn run(&self, fault: Fault, number: u16) -> Result<(Round, Vec<Node>), DrillError> {
+    pub async fn run(&self, fault: Choice, number: u16) -> Result<(Round, Vec<Node>), DrillError> {
         let (load, means) = (self.load, fault.means());
         let cluster = unless_interrupted(self.prepare(fault)).await?;
         let victims = cluster.victims(fault)?;
         let nodes = nodes::hit(self.nodes, fault, &victims).await;
         let lost: &[Node] = if matches!(means, Means::PARTITION | Means::POWER_OFF) { &nodes } else { &[] };
-        // A command may do anything to the leader's machine.
-        let avoided = if means == Means::Command { nodes.as_slice() } else { lost };
+        // A command may do anything to the leader's machine, and one that flaps is often out of reach.
+        let avoided = if matches!(means, Means::Command | Means::FLAP) { nodes.as_slice() } else { lost };
         let recording = self.application.as_ref().map(|application| Recording::start(application, avoided));
         let writer = self.stateful.and_then(Stateful::writer);
         let hits_writer = (takes_machine(means) || fault.target() == Target::Zone)
@@ -64,6 +67,7 @@ impl Runner<'_> {
                 recording.set_lost(lost);
             }
             let lasts = Duration::from_millis(self.args.lasts);
+            let lasts = if means == Means::FLAP { lasts.max(SHORTEST_FLAP) } else { lasts };
             let observed = observe(fault, load, at, load.at(hit).max(at), cluster.term, lasts).await;
             let deadline = Instant::now() + Duration::from_secs(self.args.replacement_timeout);
             if let Some(recording) = recording.as_ref().filter(|_| means == Means::POWER_OFF) {
@@ -89,6 +93,9 @@ impl Runner<'_> {
             recording.set_lost(&[]);
         }
         let watch_gap = load.delivery_after(hit).await;
+        if let Choice::Partial(_) = fault {
+            unless_interrupted(Cluster::tolerating(self.entry, cluster.tolerates, ROUND_DEADLINE)).await?;
+        }
         let unrecovered = unless_interrupted(self.recover(means)).await?;
         let operations = load.operations_since(at);
         let mut round = Round {
@@ -113,7 +120,7 @@ impl Runner<'_> {
         Ok((round, nodes))
     }
 
-    async fn prepare(&self, fault: Fault) -> Result<Cluster, DrillError> {
+    async fn prepare(&self, fault: Choice) -> Result<Cluster, DrillError> {
         if let Some(application) = &self.application {
             application.rebalance(self.entry).await?;
             if fault.means() == Means::POWER_OFF
@@ -136,7 +143,7 @@ impl Runner<'_> {
     }
 
     /// Transfers leadership to a node's machine or zone, so that the fault hits that node too.
-    async fn lead_from(&self, node: &Node, fault: Fault) -> Result<(), DrillError> {
+    async fn lead_from(&self, node: &Node, fault: Choice) -> Result<(), DrillError> {
         let cluster = Cluster::settled(self.entry, ROUND_DEADLINE).await?;
         for master in cluster.members.iter().filter(|member| member.voter && member.serves()) {
             if nodes::hit(std::slice::from_ref(node), fault, std::slice::from_ref(master)).await.is_empty() {
@@ -170,7 +177,14 @@ impl Runner<'_> {
 
 /// Whether a fault may hit the node on its victim's machine too.
 fn takes_machine(means: Means) -> bool {
-    matches!(means, Means::PARTITION | Means::POWER_OFF | Means::Command)
+    matches!(
+        means,
+        Means::PARTITION
+            | Means::POWER_OFF
+            | Means::FLAP
+            | Means::Inject(barque_chaos::Fault::NoPeers)
+            | Means::Command
+    )
 }
 
 /// Ctrl-C ends the work, and nothing else.
@@ -188,7 +202,7 @@ struct Observed {
     detected: Option<u64>,
 }
 
-async fn observe(fault: Fault, load: &Arc<Load>, at: u64, hit: u64, term: u64, lasts: Duration) -> Observed {
+async fn observe(fault: Choice, load: &Arc<Load>, at: u64, hit: u64, term: u64, lasts: Duration) -> Observed {
     let writing = async {
         loop {
             if let Some(gap) = gaps::after(&load.operations_since(at), gaps::Of::Writes, hit) {

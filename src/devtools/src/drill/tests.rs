@@ -1,5 +1,7 @@
+use clap::FromArgMatches as _;
 use serde_json::json;
 
+use super::choice::Partial;
 use super::impact::{Impact, Route, Sample};
 use super::report::Round;
 use super::*;
@@ -17,7 +19,7 @@ fn cluster(zones: &[&str]) -> Cluster {
 }
 
 fn names(cluster: &Cluster, fault: Fault) -> Result<Vec<String>, String> {
-    let victims = cluster.victims(fault).map_err(|error| error.to_string())?;
+    let victims = cluster.victims(Choice::Whole(fault)).map_err(|error| error.to_string())?;
     Ok(victims.into_iter().map(|victim| victim.name).collect())
 }
 
@@ -35,6 +37,31 @@ fn faults_hit_whom_they_say_and_never_a_majority() {
     assert!(names(&cluster(&["a"]), Fault::KillFollower).unwrap_err().contains("no follower"));
     assert!(names(&cluster(&["a"]), Fault::KillLeader).is_err());
     assert_eq!(names(&cluster(&["a"]), Fault::Transfer).unwrap(), ["m0"]);
+}
+
+#[test]
+fn a_link_has_two_ends_and_costs_one_voter() {
+    let ends = |zones: &[&str], fault| cluster(zones).victims(Choice::Partial(fault));
+    for (fault, first) in [(Partial::CutLinkFollowers, "follower"), (Partial::OneWayLeader, "leader")] {
+        let found = ends(&["a", "b", "c"], fault).unwrap();
+        assert_eq!(found.iter().map(|end| end.role.as_str()).collect::<Vec<_>>(), [first, "follower"]);
+        assert_ne!(found[0].name, found[1].name);
+        assert!(ends(&["a", "b"], fault).unwrap_err().to_string().contains("no quorum"));
+    }
+}
+
+#[tokio::test]
+async fn partial_faults_are_chosen_like_others_and_refused_where_they_cannot_work() {
+    let parse = |line: &str| {
+        let matches =
+            ExtendedDrillArgs::augment_args(clap::Command::new("drill")).try_get_matches_from(line.split(' '));
+        ExtendedDrillArgs::from_arg_matches(&matches.unwrap()).unwrap()
+    };
+    assert_eq!(parse("drill").faults, [Fault::KillLeader, Fault::PauseLeader, Fault::Transfer].map(Choice::Whole));
+    let args = parse("drill --faults stop-docker,transfer --stateful nfs");
+    assert_eq!(args.faults, [Choice::Partial(Partial::StopDocker), Choice::Whole(Fault::Transfer)]);
+    let refusal = Injector::new(&args.base, &args.faults, &[]).await.err().unwrap().to_string();
+    assert!(refusal.starts_with("the fault stop-docker cannot be used with a stateful writer"), "{refusal}");
 }
 
 #[test]
@@ -95,7 +122,7 @@ fn pods_that_are_replaced_or_leaving_are_named() {
 #[test]
 fn the_report_counts_what_failed() {
     let round = |number, write_gap| Round {
-        fault: Fault::KillLeader,
+        fault: Choice::Whole(Fault::KillLeader),
         number,
         victims: vec!["m0".to_owned()],
         write_gap,
@@ -120,7 +147,7 @@ fn the_report_counts_what_failed() {
 fn the_report_shows_the_stateful_writer_only_if_there_was_one() {
     let report = |append_gap: Option<u64>| {
         let round = Round {
-            fault: Fault::PowerOffLeader,
+            fault: Choice::Whole(Fault::PowerOffLeader),
             number: 1,
             victims: Vec::new(),
             write_gap: Some(1),
@@ -167,7 +194,7 @@ fn a_lasting_outage_fails_the_drill_and_text_from_the_cluster_is_escaped() {
     let markup = || "<script>".to_owned();
     let samples = vec![Sample { route: Route::Ingress, sent: 1_000_000_000, failure: Some(markup()) }];
     let round = Round {
-        fault: Fault::PowerOffLeader,
+        fault: Choice::Whole(Fault::PowerOffLeader),
         number: 1,
         victims: vec![markup()],
         write_gap: Some(1),

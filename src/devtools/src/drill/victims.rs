@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::GetStatus;
-use barque_chaos::Fault::{Hang, Kill, Partition, PowerOff, Terminate, Throttle};
-use barque_chaos::Program::Barque;
+use barque_chaos::Fault::{CutLink, Flap, Hang, Kill, NoPeers, OneWay, Partition, PowerOff, Terminate, Throttle};
+use barque_chaos::Program::{Barque, Docker};
 use barque_raft::majority;
+use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::choice::{Choice, Partial};
 use super::{DrillError, Fault};
 
 /// A master as the cluster describes it.
@@ -48,6 +50,9 @@ pub struct Cluster {
     pub term: u64,
     /// Who leads.
     pub leader: Option<String>,
+    /// How many more voters can fail.
+    #[serde(default)]
+    pub tolerates: usize,
     /// All members.
     pub members: Vec<Master>,
 }
@@ -90,11 +95,17 @@ impl Cluster {
     /// # Errors
     /// When that takes longer than the deadline.
     pub async fn settled(entry: &Remote, deadline: Duration) -> Result<Self, DrillError> {
+        Self::tolerating(entry, 0, deadline).await
+    }
+
+    /// As [`Self::settled`], and until so many voters can fail. A master that responds may still be unfit.
+    pub async fn tolerating(entry: &Remote, failures: usize, deadline: Duration) -> Result<Self, DrillError> {
         let end = Instant::now() + deadline;
         loop {
             let look = tokio::time::timeout(LOOK_TIMEOUT, Self::look(entry)).await;
             let problem = match look.unwrap_or_else(|_| Err(entry.silent())) {
                 Ok(cluster) => match cluster.unfit() {
+                    None if cluster.tolerates < failures => "a master is still unfit, or a link is down".to_owned(),
                     None => return Ok(cluster),
                     Some(problem) => problem,
                 },
@@ -111,16 +122,16 @@ impl Cluster {
     ///
     /// # Errors
     /// When there is nobody, or the cluster would not survive it.
-    pub fn victims(&self, fault: Fault) -> Result<Vec<Master>, DrillError> {
+    pub fn victims(&self, fault: Choice) -> Result<Vec<Master>, DrillError> {
         let leads = |member: &&Master| Some(&member.name) == self.leader.as_ref();
         let leader =
             self.members.iter().find(leads).ok_or_else(|| DrillError::Unfit("there is no leader".to_owned()))?;
-        let victims: Vec<Master> = match fault.target() {
-            Target::Follower => {
-                let others: Vec<_> = self.members.iter().filter(|member| !leads(member) && member.voter).collect();
-                let other = others.get(rand::random::<u32>() as usize % others.len().max(1));
-                vec![(*other.ok_or_else(|| DrillError::Unfit("there is no follower".to_owned()))?).clone()]
-            }
+        let mut others: Vec<_> = self.members.iter().filter(|member| !leads(member) && member.voter).collect();
+        others.shuffle(&mut rand::rng());
+        let mut follower =
+            |which: &str| others.pop().cloned().ok_or_else(|| DrillError::Unfit(format!("there is no {which}")));
+        let mut victims: Vec<Master> = match fault.target() {
+            Target::Follower => vec![follower("follower")?],
             Target::Zone => self.members.iter().filter(|member| member.zone == leader.zone).cloned().collect(),
             Target::Leader => vec![leader.clone()],
         };
@@ -133,6 +144,10 @@ impl Cluster {
                 names.join(", "),
                 voters - lost
             )));
+        }
+        // The cluster needs to do without only one end of a link.
+        if matches!(fault.means(), Means::Inject(CutLink | OneWay)) {
+            victims.push(follower("follower for the other end of the link")?);
         }
         Ok(victims)
     }
@@ -163,15 +178,66 @@ pub enum Target {
 impl Means {
     pub(super) const PARTITION: Self = Self::Inject(Partition);
     pub(super) const POWER_OFF: Self = Self::Inject(PowerOff);
+    pub(super) const FLAP: Self = Self::Inject(Flap);
 
     /// Whether it goes on until it is ended.
     pub fn lasts(self) -> bool {
-        if let Self::Inject(fault) = self { fault.lasts() } else { self == Self::Command }
+        if let Self::Inject(fault) = self { fault.lasts() || self.hits_docker() } else { self == Self::Command }
+    }
+
+    pub(super) fn hits_docker(self) -> bool {
+        matches!(self, Self::Inject(Terminate(Docker) | Hang(Docker)))
+    }
+
+    /// Whether it hits the network of the victims' machines, and so all masters there.
+    pub(super) fn drops_packets(self) -> bool {
+        matches!(self, Self::Inject(Partition | PowerOff | NoPeers | CutLink | OneWay | Flap))
+    }
+
+    /// Whether the Pods on the victims' machines may be restarted or replaced.
+    pub(super) fn costs_pods(self) -> bool {
+        matches!(self, Self::POWER_OFF | Self::FLAP) || self.hits_docker()
     }
 
     /// Whether the others must do without the victims.
     fn removes(self) -> bool {
         if let Self::Inject(fault) = self { fault.removes_victims() } else { self == Self::Command }
+    }
+}
+
+impl Choice {
+    /// What is done.
+    pub fn means(self) -> Means {
+        match self {
+            Self::Whole(fault) => fault.means(),
+            Self::Partial(fault) => Means::Inject(match fault {
+                Partial::NoPeersLeader | Partial::NoPeersFollower => NoPeers,
+                Partial::CutLinkLeader | Partial::CutLinkFollowers => CutLink,
+                Partial::OneWayLeader => OneWay,
+                Partial::FlapFollower => Flap,
+                Partial::StopDocker => Terminate(Docker),
+                Partial::PauseDocker => Hang(Docker),
+            }),
+        }
+    }
+
+    /// Whether somebody else must lead afterwards. A leader that has lost one link may stay.
+    pub fn replaces_leader(self) -> bool {
+        match self {
+            Self::Whole(fault) => fault.replaces_leader(),
+            Self::Partial(fault) => fault == Partial::NoPeersLeader,
+        }
+    }
+
+    /// To whom. The other end of a link is a follower.
+    pub fn target(self) -> Target {
+        match self {
+            Self::Whole(fault) => fault.target(),
+            Self::Partial(Partial::NoPeersFollower | Partial::CutLinkFollowers | Partial::FlapFollower) => {
+                Target::Follower
+            }
+            Self::Partial(_) => Target::Leader,
+        }
     }
 }
 
