@@ -35,6 +35,7 @@ mod network;
 mod node;
 mod operations;
 mod packages;
+mod partial;
 mod quick_start;
 mod reach;
 mod releases;
