@@ -13,7 +13,9 @@ mod game_day;
 mod interruption;
 mod lost_majority;
 mod nemesis;
+mod observed;
 mod part;
+mod partial;
 mod plan;
 mod porcupine;
 mod readiness;
@@ -61,6 +63,8 @@ enum Command {
     Fencing(fencing::Options),
     /// Overlaps an administrator's operations, cuts the power in the middle, and restores backups.
     GameDay(game_day::Options),
+    /// Makes machines half work, and checks that the status and its predictions are true.
+    Partial(partial::Options),
     /// Runs the batches that docs/internals/correctness.md is about.
     Record(record::Options),
     /// Runs a writer of each unique kind under operations and faults, and looks for two writers and lost appends.
@@ -173,6 +177,7 @@ async fn execute(options: Options) -> Harness<Verdict> {
         Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await.map(of_all_runs),
         Some(Command::Fencing(options)) => return fencing::execute(&options).await,
         Some(Command::GameDay(options)) => return game_day::execute(&options).await,
+        Some(Command::Partial(options)) => return partial::execute(&options).await,
         Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
         Some(Command::Unique(options)) => return unique::execute(&options).await,
         None => {}

@@ -114,9 +114,14 @@ pub async fn judge(run: &Run, before: &[String], old: u64) -> Harness<Vec<Violat
     }
     for client in run.clients() {
         let path = format!("{CONFIGMAPS}?watch=true&timeoutSeconds=2&resourceVersion={old}");
-        let answer = client.request(Method::GET, &path).timeout(PATIENCE).send().await;
-        let told =
-            answer.map_or_else(|error| error.to_string(), |answer| format!("{} {}", answer.status, answer.text()));
+        // A master that is unfit for a moment refuses every watch.
+        let (Ok(told) | Err(told)) = barque_tests::wait_for(PATIENCE, || async {
+            let sent = client.request(Method::GET, &path).timeout(PATIENCE).send().await;
+            let answer = sent.map_err(|error| error.to_string())?;
+            let told = format!("{} {}", answer.status, answer.text());
+            if matches!(answer.status.as_u16(), 429 | 503) { Err(told) } else { Ok(told) }
+        })
+        .await;
         if !told.starts_with("410") && !told.contains("\"code\":410") {
             let what = format!("{} serves changes since {old}, of before the restore: {told}", client.address());
             found.push(violation("history-forged", what));

@@ -37,6 +37,7 @@ pub struct Machine {
 #[derive(Debug, Default)]
 pub struct State {
     pub machines: BTreeMap<&'static str, Machine>,
+    /// Of power, or the beginning of a partial fault.
     pub last_cut: Option<Instant>,
     /// From a disaster until its repair, the quorum is not Barque's to keep.
     pub is_in_disaster: bool,
@@ -66,10 +67,12 @@ pub struct Fleet {
 
 impl Fleet {
     /// Boots the hosts, and starts the bucket. Every command and its output goes into `log`.
-    pub async fn boot(log: &Path) -> Harness<Self> {
+    pub async fn boot(log: &Path, data_disks: bool) -> Harness<Self> {
         let rclone = s3::rclone().ok_or("rclone is missing: run `make clients`")?;
         let roles = [[Role::Master; 5].as_slice(), &[Role::Spare; 2], &[Role::Outside]].concat();
-        let site = Site::boot_with(&roles, Some(File::create(log)?)).await;
+        let log = Some(File::create(log)?);
+        let site =
+            if data_disks { Site::boot_with_data_disks(&roles, log).await } else { Site::boot_with(&roles, log).await };
         let site = site.ok_or("test hosts with systemd cannot run here")?;
         fs::write(site.dir().join("s3.env"), s3::CREDENTIALS)?;
         // Without symbols, an upgrade has less to send and to hash.

@@ -5,13 +5,16 @@ mod disaster;
 mod fleet;
 mod observers;
 mod operations;
+mod partial;
 mod plan;
 mod repair;
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::observer::{History, Observer, SUFFERING_LIMIT};
 use barque_history::Violation;
 use clap::Args;
 use rand::SeedableRng;
@@ -21,10 +24,11 @@ use tokio::time::{Instant, sleep};
 
 use self::disaster::Backups;
 use self::fleet::{BUCKET_HOST, Fleet, NODES};
-use self::observers::{NODE_GRACE, Observers};
+use self::observers::{NODE_GRACE, Observers, observe};
 use self::plan::{Incident, Operation, Round};
 use crate::failure::Harness;
 use crate::failure::violation;
+use crate::observed::{Evidence, VERDICT_TIMEOUT, impact};
 use crate::verdict::Verdict;
 use crate::writers::run::without_panic;
 
@@ -43,7 +47,7 @@ pub struct Options {
     #[arg(long, value_enum, value_delimiter = ',')]
     operations: Vec<Operation>,
     /// The fault of each round (default: two power cuts and three disasters).
-    #[arg(long, value_enum, value_delimiter = ',')]
+    #[arg(long, value_parser = Incident::parser(), value_delimiter = ',')]
     faults: Vec<Incident>,
     /// Where the verdict goes; a directory for this run is made in it.
     #[arg(long, default_value = "jepsen/store")]
@@ -65,6 +69,7 @@ struct Summary {
     rounds: Vec<Record>,
     acknowledged: usize,
     statuses: usize,
+    evidence: Evidence,
     violations: Vec<Violation>,
     /// Why the run was aborted.
     broken: Option<String>,
@@ -90,12 +95,8 @@ async fn cut_power(fleet: &Fleet, round: &Round, command_host: &'static str) {
     }
 }
 
-async fn play(
-    fleet: &Fleet,
-    round: &Round,
-    observers: &Observers,
-    backups: &mut Backups,
-) -> Harness<[&'static str; 2]> {
+/// Returns early for a disaster, at the moment when that strikes.
+async fn play(fleet: &Fleet, round: &Round, observer: &Observer) -> Harness<[&'static str; 2]> {
     let admin = |offset: usize| fleet.admin(round.choice + offset).ok_or("no master is up");
     let (first_host, second_host) = (admin(0)?, admin(2)?);
     let [mut first, mut second] = ["interrupted"; 2];
@@ -104,6 +105,7 @@ async fn play(
         let result = operations::carry_out(fleet, round.operations[index], host, round.choice).await;
         *outcome = if result.is_ok() { "done" } else { "failed" };
     };
+    let is_idle = Cell::new(false);
     let work = async {
         let backup = async {
             sleep(round.backup_at).await;
@@ -114,45 +116,73 @@ async fn play(
             operate(1, second_host, round.second_at, &mut second),
             backup
         );
+        is_idle.set(true);
     };
     if round.fault.is_disaster() {
         let _ = tokio::time::timeout(round.fault_at, work).await;
-        disaster::strike(fleet, round, observers, backups).await?;
     } else {
         let fault = async {
             sleep(round.fault_at).await;
+            if let Incident::Partial(fault) = round.fault {
+                return partial::strike(fleet, observer, fault, round.choice, &is_idle).await;
+            }
             cut_power(fleet, round, first_host).await;
+            Ok(())
         };
-        tokio::join!(work, fault);
+        let ((), struck) = tokio::join!(work, fault);
+        struck?;
     }
     Ok([first, second])
 }
 
 /// Repairs and checks the cluster after so many rounds. False after a violation.
-async fn settle(fleet: &Fleet, observers: &Observers, rounds: usize, cancels: bool) -> Harness<bool> {
+async fn settle(
+    fleet: &Fleet,
+    observers: &Observers,
+    observer: Observer,
+    rounds: usize,
+    cancels: bool,
+) -> Harness<bool> {
     let found = match repair::repair(fleet, cancels).await? {
         Some(problems) => vec![violation("no-recovery", format!("no named command ends this: {problems}"))],
         None => repair::check(fleet, observers, rounds).await?,
     };
+    // Whatever the observer suffers now, it suffers under a clean status.
+    observer.until(VERDICT_TIMEOUT, |seen| seen.is_well(Duration::ZERO)).await;
+    println!("observer: {}", impact(&observer, Duration::ZERO));
+    observers.judge(fleet, observer);
     let mut seen = observers.seen();
     seen.violations.extend(found);
     Ok(seen.violations.is_empty())
 }
 
-async fn run(fleet: &Fleet, rounds: Vec<Round>, observers: &Observers, summary: &mut Summary) -> Harness<()> {
+async fn run(fleet: &Arc<Fleet>, rounds: Vec<Round>, observers: &Observers, summary: &mut Summary) -> Harness<()> {
     let mut backups = Backups::default();
-    let mut is_well = settle(fleet, observers, 0, false).await?;
+    let mut is_well = settle(fleet, observers, observe(fleet), 0, false).await?;
     for round in rounds {
         if !is_well {
             break;
         }
         let start = Instant::now();
         fleet.site.note(&format!("=== {round:?}"));
-        let outcomes = play(fleet, &round, observers, &mut backups).await?;
-        is_well = settle(fleet, observers, summary.rounds.len() + 1, round.cancels).await?;
+        let mut observer = observe(fleet);
+        observer.until(VERDICT_TIMEOUT, History::has_begun).await;
+        let outcomes = play(fleet, &round, &observer).await?;
+        if round.fault.is_disaster() {
+            observers.judge(fleet, observer);
+            disaster::strike(fleet, &round, observers, &mut backups).await?;
+            observer = observe(fleet);
+        }
+        is_well = settle(fleet, observers, observer, summary.rounds.len() + 1, round.cancels).await?;
         let seconds = start.elapsed().as_secs();
         println!("{:?} {outcomes:?}, {:?} after {:.0?}: {seconds} s", round.operations, round.fault, round.fault_at);
         summary.rounds.push(Record { round, outcomes, seconds });
+    }
+    if is_well {
+        let observer = observe(fleet);
+        observer.until(VERDICT_TIMEOUT, History::has_begun).await;
+        partial::test_tolerance(fleet, &observer, &[], Some(SUFFERING_LIMIT)).await;
+        observers.judge(fleet, observer);
     }
     Ok(())
 }
@@ -163,7 +193,8 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
     let rounds = plan::draw(&mut StdRng::seed_from_u64(seed), &options.operations, &options.faults);
     let store = crate::report::directory(&options.store, seed)?;
     println!("seed {seed}; {}", store.display());
-    let fleet = Arc::new(without_panic(Fleet::boot(&store.join("commands.log"))).await?);
+    let data_disks = rounds.iter().any(|round| matches!(round.fault, Incident::Partial(fault) if fault.hits_disk()));
+    let fleet = Arc::new(without_panic(Fleet::boot(&store.join("commands.log"), data_disks)).await?);
     let mut summary = Summary { seed, ..Summary::default() };
     let mut outcome = without_panic(operations::set_up(&fleet)).await;
     if outcome.is_ok() {
@@ -171,6 +202,7 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
         outcome = without_panic(run(&fleet, rounds, &observers, &mut summary)).await;
         let mut seen = observers.seen();
         (summary.acknowledged, summary.statuses) = (observers.writer.writes().total, seen.statuses);
+        summary.evidence = std::mem::take(&mut seen.evidence);
         summary.violations = std::mem::take(&mut seen.violations);
     }
     summary.broken = outcome.err().map(|error| error.to_string());
@@ -182,8 +214,8 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
     if let Some(why) = &summary.broken {
         println!("aborted: {why}");
     }
-    let verdict =
-        Verdict::of(&summary.violations, summary.broken.is_none() && summary.acknowledged > 0 && summary.statuses > 0);
+    let has_evidence = summary.evidence.report() && summary.acknowledged > 0 && summary.statuses > 0;
+    let verdict = Verdict::of(&summary.violations, summary.broken.is_none() && has_evidence);
     println!(
         "{} acknowledged writes, {} statuses checked: {}",
         summary.acknowledged,

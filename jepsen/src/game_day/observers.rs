@@ -5,18 +5,18 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use barque_chaos::observer::{Endpoint, Writer};
+use barque_chaos::observer::{Endpoint, Observer, Writer};
 use barque_history::Violation;
 use barque_tests::Client;
 use futures::future::join_all;
-use http::Method;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fleet::{Fleet, NODES};
+use super::fleet::{Fleet, MASTERS, NODES};
 use crate::failure::violation;
+use crate::observed::{self, Evidence, get};
 
 const PERIOD: Duration = Duration::from_millis(400);
 const STATUS_PERIOD: Duration = Duration::from_secs(3);
@@ -31,6 +31,7 @@ pub const NODE_GRACE: Duration = Duration::from_secs(25);
 #[derive(Default)]
 pub struct Seen {
     pub statuses: usize,
+    pub evidence: Evidence,
     pub violations: Vec<Violation>,
 }
 
@@ -67,11 +68,21 @@ impl Observers {
     pub fn seen(&self) -> MutexGuard<'_, Seen> {
         lock(&self.seen)
     }
+
+    /// Stops an observer, and judges what it has seen.
+    pub fn judge(&self, fleet: &Fleet, observer: Observer) {
+        let found = self.seen().evidence.add(&observer.history());
+        for Violation { kind, detail } in found {
+            report(fleet, &self.seen, kind, detail);
+        }
+    }
 }
 
-pub async fn get(client: &Client, path: &str, limit: Duration) -> Option<Value> {
-    let response = client.request(Method::GET, path).timeout(limit).send().await.ok()?;
-    response.status.is_success().then(|| response.json())
+/// The observer of one round, or of what follows a restore: no watch outlasts that.
+pub fn observe(fleet: &Arc<Fleet>) -> Observer {
+    let shared = Arc::clone(fleet);
+    let client = move |host: &str| if shared.masters().contains(&host) { shared.site.client(host) } else { None };
+    observed::start(&fleet.site.hosts, &MASTERS, &NODES, "/rounds", client)
 }
 
 /// Notes who votes and leads, as a master with a quorum reports it. After a failure it asks the next one.

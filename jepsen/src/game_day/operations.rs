@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use super::fleet::{BUCKET_HOST, Fleet, NODES, PAUSE};
 use super::plan::Operation;
 use crate::failure::Harness;
+use crate::observed::NODE_PORT;
 
 /// An installation that a power cut interrupts is repeated so often.
 const INSTALL_ATTEMPTS: usize = 3;
@@ -24,7 +25,8 @@ fn application() -> Value {
         {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata,
          "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}}},
         {"apiVersion": "v1", "kind": "Service", "metadata": metadata,
-         "spec": {"selector": labels, "ports": [{"port": 80, "targetPort": 8080}]}},
+         "spec": {"type": "NodePort", "selector": labels,
+                  "ports": [{"port": 80, "targetPort": 8080, "nodePort": NODE_PORT}]}},
         {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": {"strategy": {"type": "Recreate"},
          "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}},
     ]})

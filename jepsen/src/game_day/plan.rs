@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use serde::Serialize;
+
+use crate::partial::plan::Partial;
 
 /// What an administrator does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
@@ -43,6 +46,9 @@ pub enum Incident {
     LoseQuorum,
     /// All masters and nodes are lost. The volume comes back from the bucket too.
     LoseEverything,
+    /// A machine half works for a while.
+    #[value(skip)]
+    Partial(Partial),
 }
 
 impl Incident {
@@ -50,7 +56,16 @@ impl Incident {
     const DISASTERS: [Self; 3] = [Self::GoBack, Self::LoseMasters, Self::LoseQuorum];
 
     pub fn is_disaster(self) -> bool {
-        !Self::CUTS.contains(&self)
+        self == Self::LoseEverything || Self::DISASTERS.contains(&self)
+    }
+
+    /// Takes the names of the partial faults too.
+    pub fn parser() -> impl TypedValueParser<Value = Self> {
+        let own = Self::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+        let names = own.chain(Partial::value_variants().iter().filter_map(ValueEnum::to_possible_value));
+        PossibleValuesParser::new(names).try_map(|name: String| {
+            Self::from_str(&name, false).or_else(|_| Partial::from_str(&name, false).map(Self::Partial))
+        })
     }
 }
 

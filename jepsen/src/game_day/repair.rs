@@ -9,20 +9,17 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::fleet::{Fleet, MASTERS, NODES, PAUSE};
-use super::observers::{Observers, get};
+use super::observers::Observers;
 use super::operations::{self, in_pod};
 use crate::failure::Harness;
 use crate::failure::violation;
+use crate::observed::{get, list};
 
 const REPAIR_TIMEOUT: Duration = Duration::from_mins(8);
 
 /// Of the commands that findings name, those that nothing else would bring about.
 const REMEDIES: [&str; 4] =
     ["barque volume move", "barque volume backup ", "barque volume restore", "barque cluster rotate-ca"];
-
-fn list<'a>(status: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
-    status[field].as_array().into_iter().flatten()
-}
 
 /// The first command in a remedy.
 fn command_in(finding: &Value) -> Option<&str> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use barque_chaos::network::losses;
+use barque_chaos::{Fault, inject};
 use barque_faults::{Action, Order, Place};
 use rand::RngExt;
 
@@ -89,11 +90,17 @@ impl Nemesis {
             Scenario::Halves
             | Scenario::Ring
             | Scenario::IsolateLeader
-            | Scenario::OneWay
             | Scenario::Bridge
             | Scenario::IsolateAgents
             | Scenario::Lossy
             | Scenario::SlowLink => Ok(self.part(cluster, fault)),
+            Scenario::OneWay => {
+                let mut victims = self.shuffled(&masters);
+                victims.truncate(2);
+                let [from, to] = &victims[..] else { return Ok(None) };
+                inject(cluster.network(), Fault::OneWay, &[from.as_str(), to.as_str()])?;
+                all(victims)
+            }
             Scenario::Delay => {
                 let near = self.shuffled(&masters).into_iter().find(|name| !cluster.is_delayed(name));
                 let Some(victim) = near else { return Ok(None) };
@@ -148,10 +155,6 @@ impl Nemesis {
             Scenario::SlowLink => {
                 victims.truncate(1);
                 losses::slow(&victims, &masters)
-            }
-            Scenario::OneWay => {
-                victims.truncate(2);
-                losses::one_way(&victims[0], victims.get(1)?)
             }
             Scenario::IsolateLeader => {
                 victims = vec![cluster.leader()?];

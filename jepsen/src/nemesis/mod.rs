@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::Fault;
 use barque_chaos::network::losses::{Loss, Losses};
 use barque_history::Violation;
 use rand::rngs::StdRng;
@@ -352,6 +353,10 @@ impl Nemesis {
             self.lose(cluster, &[])?;
         }
         match active.fault {
+            Scenario::OneWay => {
+                let ends: Vec<&str> = active.victims.iter().map(String::as_str).collect();
+                barque_chaos::heal(cluster.network(), Fault::OneWay, &ends)?;
+            }
             Scenario::Kill
             | Scenario::KillLeader
             | Scenario::Outage
@@ -421,7 +426,6 @@ impl Nemesis {
             | Scenario::Halves
             | Scenario::Ring
             | Scenario::IsolateLeader
-            | Scenario::OneWay
             | Scenario::Bridge
             | Scenario::IsolateAgents
             | Scenario::Lossy
