@@ -12,6 +12,8 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeStatus, PodStatus};
 use barque_api::machine::MachineIdentity;
 use barque_api::typed::Encode;
+use barque_model::backoff::Backoff;
+use barque_process::blocking;
 use barque_proto::v1::{Assignment, NodeUsage, Settled};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -26,6 +28,9 @@ use crate::pods::allocation::{Allocations, condition};
 use crate::pods::model::Desired;
 use crate::runtime::{PodRuntime, Update};
 use crate::state::StateFile;
+
+/// Pauses between attempts to save to a disk that fails.
+const SAVE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// See the module.
 pub struct Member {
@@ -425,7 +430,8 @@ impl Member {
 
     /// Changes the node's own status; it is announced with the next heartbeat.
     pub fn edit_status(&self, edit: impl FnOnce(&mut NodeStatus)) {
-        edit(self.inner.lock().node.status.get_or_insert_default());
+        let mut inner = self.inner.try_lock().unwrap_or_else(|| blocking::in_place(|| self.inner.lock()));
+        edit(inner.node.status.get_or_insert_default());
     }
 
     /// Version of the assignment held.
@@ -444,7 +450,8 @@ impl Member {
         *self.frozen.lock() = Some(Frozen::new(&inner.assignments, uids));
     }
 
-    fn save(&self, number: u64, assignments: &Assignments) {
+    /// Returns whether it succeeded. If not, [`Self::keep`] tries again.
+    fn save(&self, number: u64, assignments: &Assignments) -> bool {
         let frozen = self.frozen.lock().as_ref().map(|frozen| frozen.over(assignments));
         if let Some(state) = &self.state
             && let Err(error) = state.save(number, frozen.as_ref().unwrap_or(assignments))
@@ -454,7 +461,10 @@ impl Member {
                 error = &error as &dyn std::error::Error,
                 "cannot save assignments to disk"
             );
+            self.unsaved.notify_one();
+            return false;
         }
+        true
     }
 
     /// Writes changes to disk as they come; returns after a last write.
@@ -462,6 +472,7 @@ impl Member {
         if self.state.is_none() {
             return;
         }
+        let mut pause = SAVE_RETRY.initial;
         loop {
             let over = tokio::select! {
                 () = self.unsaved.notified() => false,
@@ -473,16 +484,23 @@ impl Member {
                 inner.copies += 1;
                 let (number, assignments) = (inner.copies, inner.assignments.clone());
                 drop(inner);
-                member.save(number, &assignments);
+                member.save(number, &assignments)
             };
-            if let Err(error) = tokio::task::spawn_blocking(write).await {
+            let is_saved = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| {
                 tracing::error!(
                     error = &error as &dyn std::error::Error,
                     "the task that saves assignments ended unexpectedly"
                 );
-            }
+                false
+            });
             if over {
                 return;
+            }
+            if is_saved {
+                pause = SAVE_RETRY.initial;
+            } else {
+                shutdown.run_until_cancelled(tokio::time::sleep(pause)).await;
+                pause = SAVE_RETRY.next(pause);
             }
         }
     }

@@ -12,6 +12,8 @@ use crate::Object;
 pub const ANNOTATION: &str = "barque.dev/machine";
 /// The Node condition that is `True` while another machine claims to be the node. Its message names both.
 pub const DUPLICATE_CONDITION: &str = "DuplicateMachine";
+/// The Node condition that is `True` while a disk or the container runtime fails, so that no Pod can start.
+pub const UNFIT: &str = "Unfit";
 /// The code of the refusal that tells a machine to run nothing, because another one is the node.
 pub const DUPLICATE: &str = "DuplicateMachine";
 

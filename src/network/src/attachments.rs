@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use barque_process::blocking;
 use ipnet::IpNet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -93,7 +94,17 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Networ
 pub(crate) fn write(path: &Path, value: &impl Serialize) -> Result<(), NetworkError> {
     let json = serde_json::to_vec(value).map_err(|error| NetworkError::file(path, error))?;
     let new = path.with_extension("new");
-    fs::write(&new, json).and_then(|()| fs::rename(&new, path)).map_err(|error| NetworkError::file(path, error))
+    blocking::in_place(|| fs::write(&new, json).and_then(|()| fs::rename(&new, path)))
+        .map_err(|error| NetworkError::file(path, error))
+}
+
+/// Removes a sandbox's file. It takes no lock, so that a hung disk does not stop updates of the rules.
+pub(crate) fn remove(dir: &Path, sandbox: &str) -> Result<(), NetworkError> {
+    let file = path(dir, sandbox);
+    match blocking::in_place(|| fs::remove_file(&file)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(NetworkError::file(&file, error)),
+        _ => Ok(()),
+    }
 }
 
 /// The attachments of a node, and its address allocator.
@@ -131,13 +142,9 @@ impl Attachments {
         Ok(())
     }
 
-    pub fn remove(&mut self, sandbox: &str) -> Result<(), NetworkError> {
-        let file = path(&self.dir, sandbox);
-        match fs::remove_file(&file) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(NetworkError::file(&file, error)),
-            _ => self.all.remove(sandbox),
-        };
-        Ok(())
+    /// Frees the addresses of a sandbox, after [`remove`].
+    pub fn forget(&mut self, sandbox: &str) {
+        self.all.remove(sandbox);
     }
 
     /// Gives an attachment one address of each range, and records it. Addresses

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use barque_model::k8s_openapi::api::core::v1::Pod;
+use barque_process::blocking;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
@@ -169,9 +170,14 @@ impl NodeNetwork {
         (topology, plan)
     }
 
+    /// The lock's holder may be writing to a disk that hangs.
+    fn lock_attachments(&self) -> parking_lot::MutexGuard<'_, Attachments> {
+        self.attachments.try_lock().unwrap_or_else(|| blocking::in_place(|| self.attachments.lock()))
+    }
+
     /// The attachments that match.
     pub fn attachments(&self, matches: impl Fn(&Attachment) -> bool) -> Vec<Attachment> {
-        self.attachments.lock().iter().filter(|it| matches(it)).cloned().collect()
+        self.lock_attachments().iter().filter(|it| matches(it)).cloned().collect()
     }
 
     /// Sets the peers whose endpoints are avoided from the next [`Self::sync`] on.
@@ -186,7 +192,7 @@ impl NodeNetwork {
         let services = Arc::clone(&self.services.borrow());
         let mut topology = Arc::clone(&inputs.topology);
         // A leader without the option must not take the network from running Pods.
-        if !topology.is_enabled() && self.attachments.lock().iter().any(|it| it.cni.is_none()) {
+        if !topology.is_enabled() && self.lock_attachments().iter().any(|it| it.cni.is_none()) {
             topology = self.effective().0;
         }
         let topology = state.encryption.inherit(topology, &self.effective().0);
@@ -301,7 +307,7 @@ impl NodeNetwork {
     }
 
     fn render_pods(&self, state: &mut State, inputs: Arc<Inputs>) {
-        let attachments = self.attachments.lock();
+        let attachments = self.lock_attachments();
         if Arc::ptr_eq(&inputs, &state.inputs) && attachments.iter().eq(state.sandboxes.iter().map(|it| &it.0)) {
             return;
         }
@@ -348,22 +354,22 @@ impl NodeNetwork {
         if let Some(cni) = &self.config.cni {
             let mut invocation = cni.load(plan.as_ref().map_or(&[], |plan| &plan.pod_cidrs))?;
             attachment.cni = Some(invocation.clone());
-            self.attachments.lock().put(&attachment)?;
+            self.lock_attachments().put(&attachment)?;
             let added = invocation.add(&attachment, netns).await;
             attachment.addresses = added.as_ref().cloned().unwrap_or_default();
             attachment.cni = Some(invocation);
-            self.attachments.lock().put(&attachment)?;
+            self.lock_attachments().put(&attachment)?;
             added?;
             self.sync(false).await?;
         } else {
             let plan = plan.ok_or(NetworkError::NotConfigured)?;
             let inputs = Arc::clone(&self.inputs.borrow());
-            self.attachments.lock().allocate(&mut attachment, &plan.pod_cidrs, &inputs.published_addresses())?;
+            self.lock_attachments().allocate(&mut attachment, &plan.pod_cidrs, &inputs.published_addresses())?;
             self.sync(false).await?;
             veth::create(&Netlink::open()?, &plan, &attachment, netns).await?;
         }
         attachment.complete = true;
-        self.attachments.lock().put(&attachment)
+        self.lock_attachments().put(&attachment)
     }
 
     /// Disconnects a sandbox and frees its addresses. Idempotent.
@@ -382,7 +388,8 @@ impl NodeNetwork {
         let addresses = attachment.addresses.clone();
         conntrack::delete(move |flow| addresses.contains(&flow.client.ip()) || addresses.contains(&flow.endpoint.ip()))
             .await;
-        self.attachments.lock().remove(&attachment.sandbox)?;
+        attachments::remove(&self.config.dir, &attachment.sandbox)?;
+        self.lock_attachments().forget(&attachment.sandbox);
         if let Err(error) = self.sync(false).await {
             tracing::debug!(%error, "cannot remove a deleted Pod's rules; retrying at the next update");
         }

@@ -23,7 +23,7 @@ const MAX_MISSES: u32 = 5;
 const PROBES_PER_TICK: usize = 32;
 /// The discard port. A hung process stops accepting, and once its backlog is full
 /// the kernel ignores that port; it still refuses a closed one.
-const CLOSED_PORT: u16 = 9;
+pub(crate) const CLOSED_PORT: u16 = 9;
 const CLOSED_PORT_DELAY: Duration = Duration::from_millis(200);
 
 /// Whether the kernel at an address answers in time. A local error, such as a lack

@@ -94,7 +94,7 @@ fn addresses_rotate_across_restarts_until_the_range_is_used_up() {
             .map_or_else(|it| it.to_string(), |()| attachment.addresses[0].to_string())
     };
     assert_eq!(["a", "b"].map(allocate), ["10.0.0.10", "10.0.0.11"]);
-    open().remove("b").unwrap();
+    crate::attachments::remove(dir.path(), "b").unwrap();
     std::fs::write(dir.path().join("attachments/torn.json"), "").unwrap();
     assert_eq!(["c", "d", "e", "f"].map(allocate), ["10.0.0.12", "10.0.0.13", "10.0.0.14", "10.0.0.11"]);
     assert_eq!(allocate("g"), "no free address in the node's podCIDR 10.0.0.8/29");

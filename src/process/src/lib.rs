@@ -1,6 +1,7 @@
 //! What a Barque process needs from the operating system: atomic file writes, pid
 //! files, external programs, shutdown signals and standard output.
 
+pub mod blocking;
 pub mod errors;
 pub mod files;
 pub mod inherited;

@@ -9,6 +9,7 @@ pub mod create;
 mod devices;
 mod dockerd;
 mod fencing;
+mod fitness;
 mod images;
 pub(crate) mod inventory;
 mod log_tail;
@@ -93,6 +94,8 @@ pub struct DockerRuntime {
     monitor: Monitor,
     /// That of the leader whose assignment the node runs.
     term: AtomicU64,
+    /// Counts the starts of containers, which show that a slow engine works.
+    starts: AtomicU64,
     /// The thresholds that a restore must not cross.
     eviction: Mutex<barque_eviction::thresholds::EvictionOptions>,
     tasks: TaskTracker,
@@ -149,6 +152,7 @@ impl DockerRuntime {
             emptying: Mutex::default(),
             monitor: Monitor::default(),
             term: AtomicU64::new(0),
+            starts: AtomicU64::new(0),
             eviction: Mutex::default(),
             tasks: TaskTracker::new(),
             shutdown,
@@ -236,7 +240,10 @@ impl DockerRuntime {
             self.wake_all();
             while let Some(event) = events.next().await {
                 let attributes = match event {
-                    Ok(event) => event.actor.and_then(|actor| actor.attributes).unwrap_or_default(),
+                    Ok(event) => {
+                        self.starts.fetch_add(u64::from(event.action.as_deref() == Some("start")), Ordering::Relaxed);
+                        event.actor.and_then(|actor| actor.attributes).unwrap_or_default()
+                    }
                     Err(error) => {
                         tracing::warn!(error = message(&error), "the container engine's event stream was interrupted");
                         break;

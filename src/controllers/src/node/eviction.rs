@@ -116,7 +116,7 @@ impl TaintEvictionController {
         let after = self.options.replace_after?;
         let taint = node_taints(&node.value).iter().find(|taint| gives_up(taint) && taint.key == UNREACHABLE)?;
         let down_for = self.liveness.down_for(&node.record.key().object.name);
-        let down_for = down_for.filter(|_| self.zones(&context.snapshot).allows_replacement(&zone_of(&node.value)));
+        let down_for = down_for.filter(|_| self.zones(&context.snapshot).allows_replacement());
         Some((taint, after.saturating_sub(down_for.unwrap_or_default())))
     }
 

@@ -214,8 +214,7 @@ impl NodeLifecycleController {
         for (zone, mut candidates) in candidates {
             let Some(mut pause) = zones.pause(&zone) else { continue };
             let is_down = |node: &&Typed<Node>| self.liveness.is_down(&node.record.key().object.name);
-            if self.options.replace_after.is_some() && zones.allows_replacement(&zone) && candidates.iter().any(is_down)
-            {
+            if self.options.replace_after.is_some() && zones.allows_replacement() && candidates.iter().any(is_down) {
                 candidates.retain(is_down);
                 pause = pause.min(self.options.monitor_period);
             }

@@ -8,6 +8,7 @@
 //! must outlive the leader (conditions, taints with the time they were put)
 //! is in the store, so that a new leader goes on where the old one stopped.
 
+mod brakes;
 mod conditions;
 mod eviction;
 mod fencing;
@@ -17,6 +18,7 @@ mod outage;
 mod replacement;
 mod restored;
 mod taints;
+mod unfit;
 mod zones;
 
 use std::sync::Arc;
@@ -24,16 +26,19 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::UNFIT;
 use barque_runtime::{Liveness, ReconcileContext, Snapshot};
 
 use crate::clock;
 use crate::indexes::{Typed, decode};
 
+pub use brakes::Brake;
 pub use eviction::TaintEvictionController;
 pub use fencing::{FenceCommand, FenceError, Fencing, FencingOptions};
 pub use health::NodeLifecycleController;
 pub use leases::NodeLeaseController;
 pub use restored::{is_absent_since_restore, nodes_after_restore};
+pub use unfit::unfit_nodes_duty;
 
 const NODES: &str = "nodes";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -70,7 +75,7 @@ pub struct NodeLifecycleOptions {
     /// Zones with more nodes are large.
     pub large_zone_nodes: usize,
     /// Part of a zone's nodes from which on it looks as if the zone, and not
-    /// its nodes, had a problem.
+    /// its nodes, had a problem. It counts only while most of the cluster is not ready.
     pub unhealthy_zone_threshold: f64,
     /// Replaceable Pods are evicted once their machine has been down for this long.
     /// With `None`, only tolerations decide.
@@ -158,6 +163,12 @@ fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
 /// Status of condition Ready, "" if it was never set.
 fn ready(node: &Node) -> &str {
     condition(node, "Ready").map(|condition| condition.status.as_str()).unwrap_or_default()
+}
+
+/// Why a node says that it cannot run Pods. `None` if it does not, or has fallen silent since.
+pub fn unfit_cause(node: &Node) -> Option<&str> {
+    let unfit = condition(node, UNFIT).filter(|it| it.status == "True" && ready(node) != "Unknown")?;
+    Some(unfit.message.as_deref().unwrap_or("no cause was given"))
 }
 
 fn node_taints(node: &Node) -> &[Taint] {

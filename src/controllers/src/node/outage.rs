@@ -89,7 +89,8 @@ impl OutageGuard {
             }
         }
 
-        let is_isolated = is_isolated(&context.snapshot, &on_time, &late);
+        let records: Vec<_> = late.iter().map(|node| node.record).collect();
+        let is_isolated = is_isolated(&context.snapshot, &on_time, &records);
         let is_outage = is_isolated || late.len() > on_time.len();
         let has_stalled = gap.is_some_and(|gap| gap > options.monitor_period + options.monitor_grace / 2);
         // No leader was listening for a part of its silence.
@@ -127,7 +128,7 @@ fn was_marked(record: &Arc<Record>, context: &ReconcileContext, indexes: &Indexe
 
 /// Whether nothing is heard from beyond the masters' own machines. One silent worker
 /// beside nodes on those is more likely dead.
-fn is_isolated(snapshot: &Snapshot, on_time: &[&Arc<Record>], late: &[Late]) -> bool {
+pub(super) fn is_isolated(snapshot: &Snapshot, on_time: &[&Arc<Record>], late: &[&Arc<Record>]) -> bool {
     if on_time.is_empty() || late.len() < 2 {
         return on_time.is_empty();
     }
@@ -138,5 +139,5 @@ fn is_isolated(snapshot: &Snapshot, on_time: &[&Arc<Record>], late: &[Late]) -> 
             addresses.filter_map(|it| it.address.parse::<IpAddr>().ok()).any(|address| masters.contains(&address))
         })
     };
-    on_time.iter().copied().all(is_on_master) && late.iter().filter(|node| !is_on_master(node.record)).count() > 1
+    on_time.iter().copied().all(is_on_master) && late.iter().filter(|node| !is_on_master(node)).count() > 1
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::UNFIT;
 use barque_api::tolerations::tolerates;
 use barque_runtime::{Write, WriteKind};
 use serde_json::{Value, json};
@@ -19,6 +20,8 @@ const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 const TROUBLES: &[(&str, &str, &str)] = &[
     ("Ready", "False", NOT_READY),
     ("Ready", "Unknown", UNREACHABLE),
+    // A key that leaders of older versions remove too.
+    (UNFIT, "True", NOT_READY),
     ("MemoryPressure", "True", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "True", "node.kubernetes.io/disk-pressure"),
     ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),

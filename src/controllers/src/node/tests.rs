@@ -8,6 +8,7 @@ use barque_api::Object;
 use serde_json::{Value, json};
 
 mod outages;
+mod partial;
 
 fn cluster() -> Cluster {
     cluster_with(NodeLifecycleOptions::default())

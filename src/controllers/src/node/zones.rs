@@ -1,4 +1,7 @@
 //! Zones and their brakes: how fast nodes of a zone may be given up.
+//!
+//! Unlike upstream, a zone is braked only while most of the cluster is away too. Otherwise the masters are on the
+//! larger side of any partition, and losing most of a zone is no worse than losing all of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +9,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_faults::Bug;
 
-use super::{NodeLifecycleOptions, ready};
+use super::{NodeLifecycleOptions, ready, unfit_cause};
 use crate::indexes::Typed;
 
 const REGION: &str = "topology.kubernetes.io/region";
@@ -21,10 +24,15 @@ pub fn zone_of(node: &Node) -> ZoneName {
     (label(REGION).unwrap_or_default(), label(ZONE).unwrap_or_default())
 }
 
+/// Whether so many nodes cannot run Pods that the cause is probably a common one.
+pub fn most_are_unfit(nodes: &[Typed<Node>]) -> bool {
+    nodes.iter().filter(|it| ready(&it.value) != "True" || unfit_cause(&it.value).is_some()).count() * 2 > nodes.len()
+}
+
 /// How a zone looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ZoneState {
-    /// Most nodes are ready.
+    /// Enough of its nodes are ready, or of the cluster's.
     Normal,
     /// So many are not that the zone itself seems to have a problem.
     PartialDisruption,
@@ -44,21 +52,30 @@ pub struct Zones {
 impl Zones {
     /// Judges the zones by the Ready conditions of their nodes.
     pub fn of(nodes: &[Typed<Node>], options: &NodeLifecycleOptions) -> Self {
+        Self::judged_by(nodes, options, |node| ready(&node.value) == "True")
+    }
+
+    /// Like [`Self::of`], for a prediction.
+    pub fn judged_by(
+        nodes: &[Typed<Node>],
+        options: &NodeLifecycleOptions,
+        is_ready: impl Fn(&Typed<Node>) -> bool,
+    ) -> Self {
         let mut counts: BTreeMap<ZoneName, (usize, usize)> = BTreeMap::new();
         for node in nodes {
             let (good, bad) = counts.entry(zone_of(&node.value)).or_default();
-            if ready(&node.value) == "True" { *good += 1 } else { *bad += 1 }
+            if is_ready(node) { *good += 1 } else { *bad += 1 }
         }
+        let most_are_away = counts.values().map(|(_, bad)| bad).sum::<usize>() * 2 > nodes.len();
         let judge = |good: usize, bad: usize| {
             if good == 0 && bad > 0 {
                 ZoneState::FullDisruption
-            } else if bad > 2 && bad as f64 / (good + bad) as f64 >= options.unhealthy_zone_threshold {
+            } else if most_are_away && bad > 2 && bad as f64 / (good + bad) as f64 >= options.unhealthy_zone_threshold {
                 ZoneState::PartialDisruption
             } else {
                 ZoneState::Normal
             }
         };
-        let most_are_away = counts.values().map(|(_, bad)| bad).sum::<usize>() * 2 > nodes.len();
         let zones = counts.into_iter().map(|(zone, (good, bad))| (zone, (judge(good, bad), good + bad))).collect();
         Self {
             zones,
@@ -75,9 +92,9 @@ impl Zones {
             && self.zones.values().all(|(state, _)| *state == ZoneState::FullDisruption)
     }
 
-    /// Whether so few nodes are in trouble that a zone's dead machines may be given up quickly.
-    pub fn allows_replacement(&self, zone: &ZoneName) -> bool {
-        !self.most_are_away && self.zones.get(zone).is_some_and(|(state, _)| *state != ZoneState::PartialDisruption)
+    /// Whether so few nodes are in trouble that dead machines may be given up quickly.
+    pub fn allows_replacement(&self) -> bool {
+        !self.most_are_away
     }
 
     /// Least time between two nodes of a zone that are given up; `None` if

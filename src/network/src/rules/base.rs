@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use super::nat::Frontend;
 use super::{ACCEPT, Family, Fragment, MASQUERADE, Site, identifier};
 use crate::probe::PROBE_PORT;
+use crate::reachability::CLOSED_PORT;
 use crate::records::Protocol;
 use crate::topology::{Mesh, POD_PREFIX, Plan, TUNNEL_PREFIX, gateway};
 
@@ -209,7 +210,7 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
     input.push(format!("{dns} ip saddr @pods/ip {pass}"));
     input.extend(both(|ip| format!("{ip} daddr . tcp dport @api/{ip} {ip} saddr @pods/{ip} {pass}")));
     for own in base.plan.iter().flat_map(|plan| &plan.pod_cidrs).map(gateway).filter(IpAddr::is_ipv4) {
-        input.push(format!("ip daddr {own} tcp dport {PROBE_PORT} {pass}"));
+        input.extend([PROBE_PORT, CLOSED_PORT].map(|port| format!("ip daddr {own} tcp dport {port} {pass}")));
     }
     input.extend([established, "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept".to_owned()]);
     out.chain("filter-input", &[&input[..], &strays, &egress].concat());

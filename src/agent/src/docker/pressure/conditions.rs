@@ -1,4 +1,4 @@
-//! Keeps the Node's `Ready` and pressure conditions up to date.
+//! Keeps the Node's `Ready`, `Unfit` and pressure conditions up to date.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl Manager {
 
     pub(super) async fn report_conditions(&self, member: &Member) {
         loop {
-            sleep(PERIOD).await;
+            let _ = timeout(PERIOD, self.fitness.changed.notified()).await;
             self.announce(member);
         }
     }
@@ -52,10 +52,16 @@ impl Manager {
             shutdown: control.is_shutting_down(),
         };
         let mut changed = false;
-        for fresh in node::conditions(pressure, self.runtime.shared.engine.world.now()) {
+        let now = self.runtime.shared.engine.world.now();
+        for fresh in node::conditions(pressure, now).into_iter().chain([self.fitness.condition(now)]) {
             let mut shown = status.conditions.iter_mut().flatten();
-            let Some(old) = shown.find(|old| old.type_ == fresh.type_ && old.status != fresh.status) else { continue };
-            tracing::info!(condition = fresh.type_, status = fresh.status, "node condition changed");
+            let Some(old) = shown.find(|old| old.type_ == fresh.type_ && old.reason != fresh.reason) else { continue };
+            tracing::info!(
+                condition = fresh.type_,
+                status = fresh.status,
+                cause = fresh.message.as_deref(),
+                "node condition changed"
+            );
             let reason = fresh.reason.as_deref().unwrap_or_default().replace("Kubelet", "Node");
             self.node_event("Normal", &reason, format!("Node {} status is now: {reason}", self.options.node_name));
             *old = fresh;

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 pub(super) use self::resume::wait_for_replaced;
 pub(crate) use self::shutdown::Shutdown;
+use super::fitness::Fitness;
 use super::{DockerRuntime, containerd};
 use crate::member::Member;
 use crate::options::Options;
@@ -39,6 +40,7 @@ pub(crate) struct Manager {
     runtime: Arc<DockerRuntime>,
     options: Options,
     sensors: Arc<Sensors>,
+    fitness: Fitness,
     started: Instant,
     tracker: Mutex<Tracker>,
     engine_answered: Mutex<Instant>,
@@ -51,12 +53,18 @@ pub(crate) struct Manager {
 impl Manager {
     /// Measures once, so that the first Pod is admitted and `node` announced with the true conditions.
     pub async fn new(runtime: &Arc<DockerRuntime>, options: &Options, info: &SystemInfo, node: &mut Node) -> Arc<Self> {
-        let engine_dirs = info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
+        let engine_dirs: Vec<PathBuf> =
+            info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
+        let socket = runtime.shared.site.read().docker.socket.clone();
+        let fitness = Fitness::new(&options.data_dir, &engine_dirs, &socket);
+        let conditions = node.status.get_or_insert_default().conditions.get_or_insert_default();
+        conditions.insert(0, fitness.condition(runtime.shared.engine.world.now()));
         runtime.eviction.lock().clone_from(&options.eviction);
         let manager = Self {
             runtime: Arc::clone(runtime),
             options: options.clone(),
             sensors: Arc::new(Sensors::new(options, engine_dirs, containerd::stores_images(info))),
+            fitness,
             started: Instant::now(),
             tracker: Mutex::new(Tracker::new(options.eviction.clone())),
             engine_answered: Mutex::new(Instant::now()),
@@ -73,6 +81,7 @@ impl Manager {
         let work = async {
             tokio::join!(
                 self.watch_engine(),
+                self.fitness.run(&self.runtime.shared.engine.docker, &self.runtime.starts),
                 self.report_conditions(&member),
                 // Apart, because memory cannot wait while a disk is measured and cleaned.
                 self.relieve(&member, &[Condition::Memory, Condition::Pid]),

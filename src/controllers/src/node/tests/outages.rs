@@ -181,7 +181,9 @@ fn isolated_masters_replace_no_pod_early() {
         let change = json!({"metadata": {"ownerReferences": [owner]}, "spec": {"tolerations": five_minutes()}});
         cluster.patch("pods", "default", name, change);
     }
+    assert_eq!(Brake::after_loss(&cluster.snapshot(), &["n4", "n5"].into()), Some(Brake::MastersIsolated));
     pass(&mut cluster, 120, &NAMES[..3]);
+    assert!(Brake::holding(&cluster.snapshot()).contains_key(&Brake::MastersIsolated));
     assert_eq!((given_up(&cluster), disturbed(&cluster).as_str()), (2, ""));
     pass(&mut cluster, 35, &NAMES[..4]);
     assert_eq!((evicted(&cluster), disturbed(&cluster).as_str()), (1, "n5"), "the other worker is dead");

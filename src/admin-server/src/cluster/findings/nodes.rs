@@ -1,0 +1,63 @@
+//! Findings about nodes that cannot run Pods, and about brakes that keep Pods from being replaced. No I/O.
+
+use std::collections::BTreeMap;
+
+use barque_admin::findings::{Area, Finding};
+use barque_admin::network::abridged;
+use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_controllers::{Brake, unfit_cause};
+use barque_store::Snapshot;
+
+/// Nodes word their causes themselves, so there may be as many as nodes.
+const MAX_CAUSES: usize = 20;
+
+pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
+    let mut unfit: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for record in snapshot.list("nodes", None) {
+        // A Node that cannot be decoded is reported as not ready.
+        let Ok(node) = record.typed::<Node>() else { continue };
+        if let Some(cause) = unfit_cause(&node) {
+            unfit.entry(cause.to_owned()).or_default().push(record.key().object.name.to_string());
+        }
+    }
+    let unfit = unfit.into_iter().take(MAX_CAUSES).map(|(cause, nodes)| {
+        Finding::new(
+            Area::Nodes,
+            format!("{} cannot run Pods: {cause}", abridged(nodes)),
+            "repair the disk or restart Docker; see docs/operate/node-failure.md#repair-an-unfit-node",
+        )
+    });
+    let brakes = Brake::holding(snapshot).into_iter().map(|(brake, nodes)| {
+        let remedy = if brake == Brake::MostUnfit {
+            "repair the nodes, or delete their Pods that are not ready"
+        } else {
+            "check the nodes and their links to the masters; if the machines are off, \
+             see docs/operate/node-failure.md#release-the-pods-of-a-dead-machine"
+        };
+        Finding::new(Area::Nodes, format!("the Pods of {} are not being replaced: {brake}", abridged(nodes)), remedy)
+    });
+    unfit.chain(brakes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::Object;
+    use barque_store::{Draft, Key, Op};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn unfit_nodes_are_named_with_their_cause_unless_they_are_silent() {
+        let mut snapshot = Snapshot::default();
+        for (name, ready, unfit) in [("a", "True", "False"), ("b", "True", "True"), ("c", "Unknown", "True")] {
+            let conditions = json!([
+                {"type": "Unfit", "status": unfit, "message": "writes to /d hang"}, {"type": "Ready", "status": ready},
+            ]);
+            let node = json!({"metadata": {"name": name}, "status": {"conditions": conditions}});
+            snapshot.stage(&Op::Put(Key::new("nodes", "", name), Draft::encode(&Object::from_value(node).unwrap())));
+        }
+        let problems: Vec<String> = findings(&snapshot).into_iter().map(|it| it.problem).collect();
+        assert_eq!(problems, ["b cannot run Pods: writes to /d hang"]);
+    }
+}

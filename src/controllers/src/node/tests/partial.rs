@@ -1,0 +1,91 @@
+//! Unfit nodes, and brakes: what is predicted and reported is what happens.
+
+use super::*;
+use crate::node::unfit::UnfitNodeController;
+
+const NAMES: [&str; 7] = ["n0", "n1", "n2", "n3", "n4", "n5", "n6"];
+
+/// A node in each of these zones, with a ReplicaSet's Pod of its name.
+fn running(zones: &str) -> Cluster {
+    let mut cluster = Cluster::with_liveness(|indexes, liveness| {
+        let (ears, options): (Arc<dyn Liveness>, _) = (Arc::clone(liveness) as _, NodeLifecycleOptions::default());
+        vec![
+            Arc::new(NodeLifecycleController::new(options.clone(), Arc::clone(&ears), Arc::clone(indexes))) as _,
+            Arc::new(TaintEvictionController::new(options, ears, Arc::clone(indexes))) as _,
+            Arc::new(UnfitNodeController::default()) as _,
+        ]
+    });
+    let spec = json!({"selector": {}, "template": {"spec": {"containers": []}}});
+    cluster.create("replicasets.apps", json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec}));
+    let uid = cluster.object("replicasets.apps", "default", "web").unwrap().uid().to_owned();
+    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": uid, "controller": true});
+    for (name, zone) in NAMES.into_iter().zip(zones.chars()) {
+        node(&mut cluster, name);
+        cluster.patch("nodes", "", name, json!({"metadata": {"labels": {"topology.kubernetes.io/zone": zone}}}));
+        pod(&mut cluster, name, name, five_minutes());
+        cluster.patch("pods", "default", name, json!({"metadata": {"ownerReferences": [owner]}}));
+    }
+    pass(&mut cluster, 12, &NAMES[..zones.len()]);
+    cluster
+}
+
+fn set_unfit(cluster: &mut Cluster, name: &str, status: &str) {
+    let conditions = json!([{"type": "Ready", "status": "True"}, {"type": UNFIT, "status": status}]);
+    cluster.patch_status("nodes", "", name, json!({"conditions": conditions}));
+}
+
+fn kill(cluster: &mut Cluster, name: &str) {
+    cluster.patch_status("pods", "default", name, json!({"conditions": [{"type": "Ready", "status": "False"}]}));
+}
+
+fn holding(cluster: &Cluster) -> Option<Brake> {
+    Brake::holding(&cluster.snapshot()).into_keys().next()
+}
+
+#[test]
+fn the_loss_of_three_nodes_is_braked_as_predicted_and_reported() {
+    for (zones, brake, evictions) in [
+        ("aaaabbb", None, 3),
+        ("aaabb", Some(Brake::MostAway), 3),
+        ("aaaab", Some(Brake::Zone), 0),
+        ("abc", Some(Brake::AllAway), 0),
+    ] {
+        let mut cluster = running(zones);
+        assert_eq!(Brake::after_loss(&cluster.snapshot(), &["n0", "n1", "n2"].into()), brake, "{zones}");
+        pass(&mut cluster, 12, &NAMES[3..zones.len()]);
+        assert_eq!(holding(&cluster), brake, "{zones}");
+        pass(&mut cluster, 370, &NAMES[3..zones.len()]);
+        assert_eq!(evicted(&cluster), evictions, "{zones}");
+    }
+}
+
+#[test]
+fn an_unfit_node_gets_no_pods_and_loses_only_those_that_are_dead_and_replaceable() {
+    let mut cluster = running("ab");
+    pod(&mut cluster, "bare", "n0", five_minutes());
+    kill(&mut cluster, "bare");
+    set_unfit(&mut cluster, "n0", "True");
+    pass(&mut cluster, 20, &NAMES[..2]);
+    assert_eq!(taints_of(&cluster, "n0"), ["not-ready:NoSchedule"]);
+    assert_eq!(evicted(&cluster), 0);
+    kill(&mut cluster, "n0");
+    pass(&mut cluster, 2, &NAMES[..2]);
+    assert_eq!(evicted(&cluster), 1);
+    set_unfit(&mut cluster, "n0", "False");
+    cluster.settle();
+    assert!(taints_of(&cluster, "n0").is_empty());
+}
+
+#[test]
+fn nothing_is_evicted_while_most_nodes_are_unfit_nor_while_they_recover() {
+    let mut cluster = running("abc");
+    for (status, brake) in [("True", Some(Brake::MostUnfit)), ("False", None)] {
+        for name in ["n0", "n1"] {
+            kill(&mut cluster, name);
+            set_unfit(&mut cluster, name, status);
+            pass(&mut cluster, 5, &NAMES[..3]);
+        }
+        pass(&mut cluster, 20, &NAMES[..3]);
+        assert_eq!((evicted(&cluster), holding(&cluster)), (0, brake));
+    }
+}
