@@ -267,7 +267,19 @@ async fn cordon(client: &Client, nodes: &[String], cordoned: bool) {
     }
 }
 
-/// Three Pods should leave their node, and their budget lets one go.
+async fn await_budget(client: &Client, path: &str, desired: u32) {
+    eventually("the budget counts three Pods", || async {
+        let status = client.get(path).await.unwrap().expect(200).json()["status"].clone();
+        if status["currentHealthy"] == 3 && status["desiredHealthy"] == desired {
+            Ok(())
+        } else {
+            Err(status.to_string())
+        }
+    })
+    .await;
+}
+
+/// Three Pods should leave their node, and do so once their budget allows it, each after its replacement runs.
 async fn budgeted_moves(cluster: &Cluster, nodes: &[String]) {
     let (client, namespace) = (cluster.client(), cluster.namespace("budget").await);
     cordon(&client, &nodes[1..], true).await;
@@ -278,25 +290,31 @@ async fn budgeted_moves(cluster: &Cluster, nodes: &[String]) {
     let set = json!({"metadata": {"name": "web"}, "spec": {"replicas": 3, "selector": selector, "template": template}});
     let _ = client.post(&sets, &set).await.unwrap().expect(201);
     let budgets = format!("/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets");
-    let budget = json!({"metadata": {"name": "web"}, "spec": {"maxUnavailable": 1, "selector": selector}});
+    let budget = json!({"metadata": {"name": "web"}, "spec": {"minAvailable": 4, "selector": selector}});
     let _ = client.post(&budgets, &budget).await.unwrap().expect(201);
-    eventually("the budget lets one Pod go", || async {
-        let status = client.get(&format!("{budgets}/web")).await.unwrap().expect(200).json()["status"].clone();
-        if status["disruptionsAllowed"] == 1 { Ok(()) } else { Err(status.to_string()) }
-    })
-    .await;
-    // Pods that are made from now on get no node: the budget stays used up.
-    let gates = json!({"spec": {"template": {"spec": {"schedulingGates": [{"name": "example.com/hold"}]}}}});
-    let _ = client.patch(&format!("{sets}/web"), "merge", &gates).await.unwrap().expect(200);
+    await_budget(&client, &format!("{budgets}/web"), 4).await;
     cordon(&client, &nodes[1..], false).await;
     cordon(&client, &nodes[..1], true).await;
-    let results = || {
-        let moves: Value = serde_json::from_str(&schedule(cluster, &["rebalance", "-o", "json"])).unwrap();
+    let results = |moves: &str| {
+        let moves: Value =
+            serde_json::from_str(&schedule(cluster, &["rebalance", "--moves", moves, "-o", "json"])).unwrap();
         let own = moves.as_array().unwrap().iter().filter(|done| done["namespace"] == namespace.as_str());
         own.map(|done| done["result"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     let refused = "Cannot evict pod as it would violate the pod's disruption budget.";
-    assert_eq!(results(), ["evicted", refused, refused]);
-    assert_eq!(results(), [refused, refused], "nothing has changed for the others");
+    assert_eq!(results("20"), [refused; 3]);
+    // Only an extra Pod leaves room for an eviction.
+    let all = json!({"spec": {"minAvailable": 3}});
+    let _ = client.patch(&format!("{budgets}/web"), "merge", &all).await.unwrap().expect(200);
+    await_budget(&client, &format!("{budgets}/web"), 3).await;
+    assert_eq!(results("1"), ["evicted"]);
+    eventually("one of three ordinary Pods runs elsewhere", || async {
+        let list = client.get(&format!("/api/v1/namespaces/{namespace}/pods")).await.unwrap().expect(200).json();
+        let pods = list["items"].as_array().unwrap();
+        let moved = pods.iter().filter(|pod| pod["spec"]["nodeName"] != nodes[0].as_str()).count();
+        let is_marked = pods.iter().any(|pod| pod["metadata"]["labels"]["barque.dev/replaces"].is_string());
+        if pods.len() == 3 && moved == 1 && !is_marked { Ok(()) } else { Err(list.to_string()) }
+    })
+    .await;
     cordon(&client, &nodes[..1], false).await;
 }

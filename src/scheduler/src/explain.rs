@@ -80,7 +80,7 @@ pub struct Reason {
 pub struct Score {
     /// The plugin.
     pub plugin: &'static str,
-    /// 0 to 100.
+    /// 0 to 100, or far below for a node that is ranked last.
     pub points: f64,
     /// By which they are multiplied.
     pub weight: i64,

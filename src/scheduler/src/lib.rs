@@ -18,6 +18,7 @@ pub mod gang;
 mod group;
 pub mod load;
 pub mod metrics;
+pub mod moves;
 pub mod node;
 pub mod plan;
 pub mod pod;

@@ -15,6 +15,8 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Taint of a node on which `spec.unschedulable` is set.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
+/// The `PreferNoSchedule` taint of a node that is ranked last.
+pub(crate) const UNRELIABLE: &str = "barque.dev/unreliable";
 /// Prefix of a Docker node's `containerRuntimeVersion`.
 const DOCKER: &str = "docker://";
 /// A feature that Docker nodes report in `status.runtimeHandlers`.

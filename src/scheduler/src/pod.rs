@@ -28,6 +28,9 @@ use crate::spread::Constraint;
 /// is lost.
 pub const SURVIVORS: &str = "scheduling.barque.io/zone-loss-survivors";
 
+/// The annotation of a surge Pod, with the only node that it may be placed on. It preempts nothing.
+pub(crate) const MOVE_TO: &str = "barque.dev/move-to";
+
 /// One Pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodInfo {
@@ -320,6 +323,14 @@ impl Shape {
         let node_affinity = affinity.and_then(|a| a.node_affinity.as_ref());
         let required = node_affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
         let preferred = node_affinity.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref());
+        let mut required_nodes: Option<Vec<NodeTerm>> =
+            required.map(|r| r.node_selector_terms.iter().map(NodeTerm::of).collect());
+        let target = meta.annotations.as_ref().and_then(|all| all.get(MOVE_TO));
+        if let Some(target) = target {
+            for term in required_nodes.get_or_insert_with(|| vec![NodeTerm::named(target)]) {
+                term.names.get_or_insert_with(|| vec![target.clone()]).retain(|name| name == target);
+            }
+        }
         let (devices, missing) = devices(pod_name, spec, status);
         let constraints = spec.topology_spread_constraints.as_deref().unwrap_or_default();
         let spread = |hard: bool| {
@@ -330,13 +341,13 @@ impl Shape {
             requests: Requests::of(spec, status),
             ports: host_ports(spec),
             node_selector: spec.node_selector.iter().flatten().map(|(k, v)| (k.clone(), v.clone())).collect(),
-            required_nodes: required.map(|r| r.node_selector_terms.iter().map(NodeTerm::of).collect()),
+            required_nodes,
             preferred_nodes: preferred.into_iter().flatten().map(|p| (p.weight, NodeTerm::of(&p.preference))).collect(),
             tolerations: spec.tolerations.iter().flatten().map(Tolerated::of).collect(),
             hard_spread: spread(true),
             soft_spread: spread(false),
             terms: affinity.and_then(|a| terms(namespace, a)).map(Arc::new),
-            never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
+            never_preempts: target.is_some() || spec.preemption_policy.as_deref() == Some("Never"),
             claims: claims(pod_name, spec),
             disks: disks(meta, spec),
             images: images(spec),

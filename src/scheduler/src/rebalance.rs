@@ -1,6 +1,4 @@
-//! Which running Pods would be better off elsewhere. Nothing moves by itself:
-//! a Pod is evicted, as its disruption budgets allow, and the one that is made
-//! instead of it is placed like any other.
+//! Which running Pods would score higher elsewhere. [`crate::moves`] says which of them may move, and moves them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -58,7 +56,17 @@ fn fullness(state: &ClusterState, slot: Slot) -> i64 {
 /// Proposes moves, the most useful first. The state is left as it would be
 /// after them.
 pub fn rebalance(state: &mut ClusterState, limits: Limits) -> Vec<Move> {
-    let movable = |pod: &PodInfo| pod.replaceable && pod.ours && !pod.terminating && pod.group.is_none();
+    rebalance_among(state, limits, |_| true)
+}
+
+/// As [`rebalance`], for only some Pods.
+pub(crate) fn rebalance_among(
+    state: &mut ClusterState,
+    limits: Limits,
+    may_move: impl Fn(&PodInfo) -> bool,
+) -> Vec<Move> {
+    let movable =
+        |pod: &PodInfo| pod.replaceable && pod.ours && !pod.terminating && pod.group.is_none() && may_move(pod);
     let mut pods: Vec<(Arc<PodInfo>, Slot)> =
         state.placed().filter(|(pod, _)| movable(pod)).map(|(pod, slot)| (Arc::clone(pod), slot)).collect();
     pods.sort_by_cached_key(|(pod, slot)| (Reverse(fullness(state, *slot)), pod.priority, pod.name.clone()));
@@ -99,6 +107,6 @@ fn better(here: Option<&Verdict>, best: &Verdict, gain_percent: f64) -> Option<S
     if let Some(first) = here.rejected.first() {
         return Some(format!("it no longer fits its node: {}", first.reason));
     }
-    let gain = (best.total - here.total) * 100.0 / here.total.max(1.0);
+    let gain = (best.total - here.total) * 100.0 / here.total.abs().max(1.0);
     (gain >= gain_percent).then(|| format!("{:.0} instead of {:.0} points", best.total, here.total))
 }

@@ -5,13 +5,18 @@
 use std::cell::Cell;
 use std::cmp::{max, min};
 
-use crate::node::{NodeInfo, Usage};
+use crate::node::{NodeInfo, UNRELIABLE, Usage};
 use crate::pod::Shape;
 use crate::profile::{Plugin, Profile, ResourceName, Strategy};
 use crate::resources::Resources;
 
 /// 100 points: the most that a plugin gives.
 pub const FULL: i64 = 100_000;
+
+/// What the taint [`UNRELIABLE`] counts in [`Marks::taints`]: more than a node can have of others.
+const UNRELIABLE_MARK: i64 = 1 << 32;
+/// The points of `TaintToleration` for such a node. The other scores cannot make up for them.
+const UNRELIABLE_POINTS: i64 = -1_000 * FULL;
 
 /// Bytes of images from which on `ImageLocality` gives points.
 const LEAST_IMAGE_BYTES: i64 = 23 << 20;
@@ -89,7 +94,7 @@ pub struct Scale {
 impl Scale {
     /// Takes a node in.
     pub fn take(&mut self, marks: &Marks) {
-        self.taints.take(marks.taints);
+        self.taints.take(marks.taints % UNRELIABLE_MARK);
         self.preference.take(marks.preference);
         self.attraction.take(marks.attraction);
         self.devices.take(marks.devices);
@@ -118,7 +123,13 @@ impl Scale {
     /// Points of every plugin, in the order of [`Plugin::SCORES`].
     #[must_use]
     pub fn points(&self, marks: &Marks) -> [i64; Plugin::SCORES.len()] {
-        let taints = if self.taints.1 <= 0 { FULL } else { FULL - marks.taints * FULL / self.taints.1 };
+        let taints = if marks.taints >= UNRELIABLE_MARK {
+            UNRELIABLE_POINTS
+        } else if self.taints.1 <= 0 {
+            FULL
+        } else {
+            FULL - marks.taints * FULL / self.taints.1
+        };
         let of_most = |value: i64, Range(_, most): Range| if most <= 0 { 0 } else { value * FULL / most };
         let preference = of_most(marks.preference, self.preference);
         let devices = of_most(marks.devices, self.devices);
@@ -300,10 +311,11 @@ pub fn images(present: i64, containers: usize) -> i64 {
 /// preferences.
 #[must_use]
 pub fn liking(profile: &Profile, node: &NodeInfo, shape: &Shape) -> (i64, i64) {
-    let taints = node.soft_taints.iter().filter(|taint| !shape.tolerates(taint)).count();
+    let taints = node.soft_taints.iter().filter(|taint| !shape.tolerates(taint));
+    let taints = taints.map(|taint| if taint.key == UNRELIABLE { UNRELIABLE_MARK } else { 1 });
     let preferred = shape.preferred_nodes.iter().chain(&profile.added_preferred);
     let preference = preferred.filter(|(_, term)| term.matches(&node.name, &node.labels));
-    (i64::try_from(taints).unwrap_or(i64::MAX), preference.map(|(weight, _)| i64::from(*weight)).sum())
+    (taints.sum(), preference.map(|(weight, _)| i64::from(*weight)).sum())
 }
 
 #[cfg(test)]

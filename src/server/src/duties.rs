@@ -9,11 +9,12 @@ use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
-use barque_config::{ConfigError, Defaults, ServerConfig, switched_off};
+use barque_config::{ConfigError, Defaults, Extensions, ServerConfig, switched_off};
 use barque_controllers::{IngressFeatures, LiveMasters, ingress_duty_with};
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Loop, LoopError, Pass, Usage, drive};
+use barque_scheduler::moves::Mover;
 use barque_sessions::{MachineMonitor, SessionOptions};
 use barque_teams::Reserved;
 
@@ -41,6 +42,7 @@ pub fn all(
     certificates: &Certificates,
     tokens: &Arc<ServiceAccountTokens>,
     front_proxy: SharedIdentity,
+    extensions: &Extensions,
 ) -> Result<Vec<Arc<dyn Duty>>, ConfigError> {
     let certificates = certificates.clone();
     let mut options = barque_controllers::Options::new(certificates.current().authority.clone(), heard.liveness);
@@ -74,7 +76,12 @@ pub fn all(
     } else {
         barque_scheduler::duty
     };
-    duties.insert(0, scheduler(config.scheduler.options()?));
+    let scheduling = config.scheduler.options()?;
+    let mut mover = Mover::new(Arc::clone(&scheduling.profiles));
+    mover.rebalances = extensions.rebalances();
+    mover.replaces_stuck_pods = extensions.replaces_stuck_pods();
+    duties.insert(0, scheduler(scheduling));
+    duties.push(Arc::new(mover));
     duties.push(fencing);
     duties.push(barque_acme::duty(config));
     duties.push(Arc::new(Bootstrap {

@@ -18,7 +18,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
     schedule-changed user volumes-of volumes-on will-be-replaced workload \
-    backup-ignore backup-min-percent backup-verify-every restore-command";
+    backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces";
 /// Admission checks these; see [`guarded`].
 const GUARDED: &str = "acme failover publish";
 /// Barque reads these only from objects that a team cannot write, or they are no annotations or labels of objects.
@@ -26,7 +26,7 @@ const OUT_OF_REACH: &str = "access acme-hosts acme-namespace acme-state agent-la
     compose-images container delete-on dial-out enforce-size epoch from-setting grace-seconds hosts image-id lingers \
     load-balancer LoadBalancer machine masters max-hosts max-old-backups move named-users namespace nfs nfs-data \
     nfs-volumes node node-local node-local-data pod PortInUse probe-variables proof restore sandbox spec-hash start-time \
-    loading team uid unused volume-backup-jobs volume-backups volumes-directory";
+    loading team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
 /// The role with `get` on the URL `*`, and on all resources.
 const READER: &str = "reader";
 const ADMINISTRATOR: &str = "cluster-admin";

@@ -31,6 +31,8 @@ pub use rank::least_useful_first;
 
 const REPLICA_SETS: &str = "replicasets.apps";
 const CONTROLLERS: &str = "replicationcontrollers";
+/// The label of the extra Pod of a move, with the UID of the Pod that it replaces. See `docs/rfd/0024-moving-pods.md`.
+const REPLACES: &str = "barque.dev/replaces";
 /// Most Pods that one pass creates or deletes.
 const BURST: usize = 500;
 /// Creations of the first batch of a set that has made a [`BURST`] of Pods and
@@ -161,6 +163,14 @@ fn rest(size: usize) -> Option<Duration> {
     (size >= BURST).then(|| REST_PER_POD.saturating_mul(u32::try_from(size).unwrap_or(u32::MAX)).min(MAX_REST))
 }
 
+/// The position of a Pod that is about to replace another of these. It does not count yet.
+fn surge(active: &[Typed<Outline>]) -> Option<usize> {
+    active.iter().position(|new| {
+        let replaced = new.value.metadata.labels.as_ref().and_then(|labels| labels.get(REPLACES)).map(String::as_str);
+        replaced.is_some_and(|uid| uid != new.record.uid() && active.iter().any(|old| old.record.uid() == uid))
+    })
+}
+
 /// One look at one ReplicaSet.
 struct Pass<'a> {
     context: &'a ReconcileContext,
@@ -183,7 +193,12 @@ impl Pass<'_> {
         let Some(spec) = &self.set.value.spec else { return Reconcile::done() };
         let wanted = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or(0);
         let min_ready_seconds = spec.min_ready_seconds.unwrap_or(0);
-        let claimed = self.claim_pods(&spec.selector);
+        let mut claimed = self.claim_pods(&spec.selector);
+        if claimed.active.len() == wanted + 1
+            && let Some(at) = surge(&claimed.active)
+        {
+            claimed.active.remove(at);
+        }
         let status = self.status(&claimed, min_ready_seconds);
         let mut reconcile = Reconcile::default();
         if !claimed.writes.is_empty() {

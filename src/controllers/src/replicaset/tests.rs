@@ -54,6 +54,21 @@ fn pods_are_made_from_the_template() {
 }
 
 #[test]
+fn the_surge_pod_of_a_move_is_neither_counted_nor_deleted_until_the_set_shrinks() {
+    let mut cluster = cluster();
+    create(&mut cluster, 2, json!({}));
+    cluster.settle_with_pods();
+    let old = cluster.objects("pods").remove(0);
+    let metadata = json!({"name": "new", "namespace": "default", "labels": {"app": "web", REPLACES: old.uid()}});
+    cluster.create("pods", json!({"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "v1"}]}}));
+    cluster.settle_with_pods();
+    assert_eq!((cluster.objects("pods").len(), set(&cluster).integer(&["status", "replicas"])), (3, Some(2)));
+    cluster.patch(REPLICA_SETS, "default", "web", json!({"spec": {"replicas": 1}}));
+    cluster.settle_with_pods();
+    assert_eq!(cluster.objects("pods").len(), 1);
+}
+
+#[test]
 fn creation_starts_slowly_and_is_bounded() {
     let mut cluster = cluster();
     create(&mut cluster, 12, json!({}));

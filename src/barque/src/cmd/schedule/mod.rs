@@ -4,6 +4,7 @@
 //! The decisions are made here, by the scheduler's own code, over objects that
 //! any client may read, or that a file has kept.
 
+mod moving;
 mod text;
 
 use std::path::{Path, PathBuf};
@@ -18,9 +19,10 @@ use barque_process::outln;
 use barque_runtime::ObjectName;
 use barque_scheduler::explain::{Explanation, explain};
 use barque_scheduler::load::{LoadError, PATHS, load, objects};
+use barque_scheduler::moves::propose;
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
-use barque_scheduler::rebalance::{Limits, Move, rebalance};
+use barque_scheduler::rebalance::{Limits, Move};
 use barque_scheduler::{ClusterState, PlanOptions, plan};
 use clap::{Args, Subcommand};
 use reqwest::Method;
@@ -160,7 +162,7 @@ pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
             show(args.output, &explained.await?, text::explanation)
         }
         ScheduleAction::Record { to } => {
-            let items = fetch(&Remote::open(&args.remote)?).await?;
+            let items = fetch(&Remote::open(&args.remote)?, &PATHS).await?;
             let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
             if to == Path::new("-") {
                 return print(&list.to_string());
@@ -173,13 +175,20 @@ pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
         }
         ScheduleAction::Rebalance { dry_run, moves, gain } => {
             let remote = Remote::open(&args.remote)?;
-            let mut state = load(fetch(&remote).await?, profiles)?;
-            let moves = rebalance(&mut state, Limits { moves, gain_percent: gain, ..Limits::default() });
-            let done = if dry_run {
-                moves.into_iter().map(|proposed| Done { proposed, result: "would be evicted".to_owned() }).collect()
-            } else {
-                evict(&remote, moves).await
-            };
+            let mut all = fetch(&remote, &PATHS).await?;
+            all.extend(fetch(&remote, &["/apis/apps/v1/deployments"]).await?);
+            let mut done = Vec::new();
+            for (proposed, surge) in propose(all, profiles, Limits { moves, gain_percent: gain, ..Limits::default() })?
+            {
+                let result = match surge {
+                    Err(obstacle) => obstacle.to_string(),
+                    Ok(_) if dry_run => "would be evicted".to_owned(),
+                    Ok(surge) => moving::run(&remote, &proposed, surge)
+                        .await
+                        .map_or_else(|error| error.to_string(), str::to_owned),
+                };
+                done.push(Done { proposed, result });
+            }
             show(args.output, &done, |done| text::moves(done))
         }
     }
@@ -197,10 +206,10 @@ fn show<T: Serialize>(output: Output, value: &T, text: impl Fn(&T) -> String) ->
     }
 }
 
-/// Everything that matters for scheduling, as one list of objects.
-async fn fetch(remote: &Remote) -> Result<Vec<Value>, ScheduleError> {
+/// The objects of these collections, as one list.
+async fn fetch(remote: &Remote, paths: &[&str]) -> Result<Vec<Value>, ScheduleError> {
     let mut all = Vec::new();
-    for path in PATHS {
+    for path in paths {
         let list = match remote.json(Method::GET, path, None).await {
             Ok(list) => list,
             // An older cluster may not know the newest kinds.
@@ -269,7 +278,7 @@ async fn explained(
     let usual = remote.as_ref().map_or("default", |remote| remote.namespace()).to_owned();
     let all = match (snapshot, &remote) {
         (Some(path), _) => read_objects(path)?,
-        (None, Some(remote)) => fetch(remote).await?,
+        (None, Some(remote)) => fetch(remote, &PATHS).await?,
         (None, None) => Vec::new(),
     };
     let pod = if let Some(path) = file {
@@ -355,24 +364,6 @@ pub struct Done {
     pub proposed: Move,
     /// What came of it.
     pub result: String,
-}
-
-/// Evicts one after the other; what a budget forbids stays where it is.
-async fn evict(remote: &Remote, moves: Vec<Move>) -> Vec<Done> {
-    let mut done = Vec::new();
-    for proposed in moves {
-        let (namespace, pod) = (&proposed.namespace, &proposed.pod);
-        let body = json!({
-            "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": namespace},
-        });
-        let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
-        let result = match remote.json(Method::POST, &path, Some(&body)).await {
-            Ok(_) => "evicted".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        done.push(Done { proposed, result });
-    }
-    done
 }
 
 #[cfg(test)]

@@ -1,0 +1,50 @@
+//! One move of `barque schedule rebalance`. The command creates the surge Pod, and the leader does the rest.
+
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_api::Object;
+use barque_scheduler::moves::{REPLACES, TIMEOUT};
+use barque_scheduler::rebalance::Move;
+use reqwest::Method;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(250);
+/// The leader's own timeout comes first.
+const MARGIN: Duration = Duration::from_mins(1);
+
+/// Begins a move, waits for its end, and says what became of the old Pod.
+pub async fn run(remote: &Remote, proposed: &Move, surge: Object) -> Result<&'static str, RemoteError> {
+    let pods = format!("/api/v1/namespaces/{}/pods", proposed.namespace);
+    let old = format!("{pods}/{}", proposed.pod);
+    if metadata(remote, &old).await?.is_none() {
+        return Ok("already gone");
+    }
+    let created = remote.json(Method::POST, &pods, Some(&Value::Object(surge.0))).await?;
+    let Some(name) = created["metadata"]["name"].as_str() else { return Ok("unknown: the response names no Pod") };
+    let (new, deadline) = (format!("{pods}/{name}"), Instant::now() + TIMEOUT + MARGIN);
+    while Instant::now() < deadline {
+        sleep(POLL).await;
+        // In this order, because the leader deletes the old Pod before it removes the label.
+        match (metadata(remote, &new).await?, metadata(remote, &old).await?) {
+            (_, None) => return Ok("evicted"),
+            (None, _) => {
+                return Ok("kept: the new Pod was removed; see `kubectl events`, and upgrade masters of 0.3.0");
+            }
+            (Some(new), _) if new["labels"][REPLACES].is_null() => return Ok("kept: the workload needs both Pods"),
+            _ => {}
+        }
+    }
+    remote.json(Method::DELETE, &new, None).await?;
+    Ok("kept: the move timed out; check that the controller pod-moves runs")
+}
+
+/// `None` if the Pod is gone or terminating.
+async fn metadata(remote: &Remote, path: &str) -> Result<Option<Value>, RemoteError> {
+    match remote.json(Method::GET, path, None).await {
+        Ok(pod) => Ok(pod.get("metadata").filter(|it| it["deletionTimestamp"].is_null()).cloned()),
+        Err(RemoteError::Refused { code: 404, .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,57 @@
+//! Whether a Pod fails to start for a reason that may lie with its node.
+
+use std::time::Duration;
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_runtime::{ObjectName, Snapshot};
+
+use super::workload::Replica;
+
+/// Half of what a release allows a Pod for its image, so that a move can come before a rollback.
+const GRACE: Duration = Duration::from_secs(10);
+/// Of one Pod.
+const MAX_EVENTS: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Stuck {
+    #[error("its image cannot be pulled")]
+    Image,
+    #[error("its sandbox cannot be created")]
+    Sandbox,
+    #[error("a volume cannot be mounted")]
+    Mount,
+    #[error("a container cannot be created")]
+    Container,
+}
+
+/// Whether time or an Event can make it stuck, without a change of the Pod.
+pub fn is_starting(pod: &Replica<'_>) -> bool {
+    !pod.is("Ready") && !pod.node().is_empty() && !pod.has_ended()
+}
+
+/// Only a reported failure counts: neither a slow pull, nor a crash, nor a wrong configuration.
+pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<Stuck> {
+    if !is_starting(pod) || !pod.has_kept("PodScheduled", GRACE, now) || !pod.has_kept("Ready", GRACE, now) {
+        return None;
+    }
+    let status = pod.record.field(&["status"])?;
+    let lists = ["initContainerStatuses", "containerStatuses"].into_iter().filter_map(|list| status[list].as_array());
+    let reported = lists.flatten().find_map(|container| match container["state"]["waiting"]["reason"].as_str()? {
+        "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" => Some(Stuck::Image),
+        "CreateContainerError" | "RunContainerError" => Some(Stuck::Container),
+        _ => None,
+    });
+    if reported.is_some() || pod.is("PodReadyToStartContainers") {
+        return reported;
+    }
+    // Failures before the sandbox runs appear only in Events, whose names begin with the Pod's.
+    let (namespace, prefix) = (&*pod.record.key().object.namespace, format!("{}.", pod.name()));
+    let events = snapshot.list_after("events", Some(namespace), Some(&ObjectName::new(namespace, prefix.as_str())));
+    let events = events.take_while(|event| event.key().object.name.starts_with(&prefix)).take(MAX_EVENTS);
+    let failures = events.filter_map(|event| match event.text(&["reason"]).as_str() {
+        "FailedCreatePodSandBox" => Some((event.revision(), Stuck::Sandbox)),
+        "FailedMount" => Some((event.revision(), Stuck::Mount)),
+        _ => None,
+    });
+    failures.max_by_key(|(revision, _)| *revision).map(|(_, why)| why)
+}

@@ -1,0 +1,261 @@
+//! The planner over plain objects, with a clock that the tests turn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::world::format_time;
+use barque_runtime::WriteKind;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::manual::snapshot_of;
+use super::planner::Planner;
+use crate::explain::explain;
+use crate::fixtures::{cluster, merge, node, node_json, pod, pod_json, pod_of, queue, requests};
+use crate::node::{UNRELIABLE, ZONE};
+use crate::plan::{PlanOptions, plan};
+use crate::pod::MOVE_TO;
+
+/// The Deployment `web` with the Pods `p0`, `p1` and so on. A surge Pod is named `new`.
+struct Scene {
+    objects: Vec<Value>,
+    planner: Planner,
+    at: Instant,
+    now: Timestamp,
+}
+
+fn ready(status: &str) -> Value {
+    json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": status}]}})
+}
+
+fn waiting(reason: &str) -> Value {
+    let container = json!({"name": "main", "image": "i", "imageID": "", "ready": false, "restartCount": 0,
+        "state": {"waiting": {"reason": reason}}});
+    json!({"status": {"phase": "Pending", "conditions": [], "containerStatuses": [container]}})
+}
+
+fn owned_by(kind: &str, name: &str) -> Value {
+    let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": true});
+    json!({"metadata": {"ownerReferences": [owner]}})
+}
+
+impl Scene {
+    /// A node's zone is the first letter of its name.
+    fn new(nodes: &[&str], pods: &[&str]) -> Self {
+        let now = "2026-01-01T00:00:00Z".parse().unwrap();
+        let mut scene = Self { objects: Vec::new(), planner: Planner::default(), at: Instant::now(), now };
+        for name in nodes {
+            scene.objects.push(node_json(name, json!({"metadata": {"labels": {ZONE: &name[..1]}}})));
+            scene.set(name, ready("True"));
+        }
+        let (count, template) = (pods.len(), pod_json("template", json!({})));
+        for (kind, name) in [("Deployment", "web"), ("ReplicaSet", "set")] {
+            scene.objects.push(json!({
+                "apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name, "namespace": "default", "uid": name},
+                "spec": {"replicas": count, "selector": {}, "template": {"spec": template["spec"]}},
+                "status": {"replicas": count},
+            }));
+        }
+        scene.set("web", json!({"status": {"updatedReplicas": count}}));
+        scene.set("set", owned_by("Deployment", "web"));
+        for (number, node) in pods.iter().enumerate() {
+            let name = format!("p{number}");
+            scene.objects.push(pod_json(&name, json!({"nodeName": node})));
+            scene.set(&name, owned_by("ReplicaSet", "set"));
+            scene.set(&name, ready("True"));
+        }
+        assert_eq!(scene.after(0), "");
+        scene
+    }
+
+    fn bunched() -> Self {
+        Self::new(&["a1", "b1"], &["a1", "a1"])
+    }
+
+    fn set(&mut self, name: &str, more: Value) {
+        merge(self.objects.iter_mut().find(|it| it["metadata"]["name"] == name).unwrap(), more);
+    }
+
+    /// Makes a pass so many seconds later, and applies and lists its writes.
+    fn after(&mut self, seconds: u64) -> String {
+        self.at += Duration::from_secs(seconds);
+        self.now += Duration::from_secs(seconds);
+        let (snapshot, at, now) = (snapshot_of(&self.objects), self.at, self.now);
+        let mut writes = self.planner.nodes.observe(&snapshot, true, at, now);
+        let mut actions = self.planner.advance(&snapshot, at, now);
+        let stuck = self.planner.find_stuck(&snapshot, now);
+        actions.extend(self.planner.begin(&snapshot, &Arc::default(), &stuck, true, at, now));
+        writes.extend(actions.into_iter().flat_map(|action| action.writes));
+        writes.into_iter().map(|write| self.apply(&write.name, write.kind)).collect::<Vec<_>>().join(", ")
+    }
+
+    fn apply(&mut self, name: &str, kind: WriteKind) -> String {
+        match kind {
+            WriteKind::Create(pod) => {
+                let node = pod.annotation(MOVE_TO).unwrap().to_owned();
+                let mut pod = Value::Object(pod.0);
+                let metadata = json!({"name": "new", "uid": "new", "creationTimestamp": format_time(self.now)});
+                merge(&mut pod, json!({"metadata": metadata, "spec": {"nodeName": node}}));
+                self.objects.push(pod);
+                format!("create on {node}")
+            }
+            WriteKind::Delete(_) => {
+                self.objects.retain(|it| it["metadata"]["name"] != name);
+                format!("delete {name}")
+            }
+            WriteKind::Patch(_) if name == "new" => {
+                self.set(name, json!({"metadata": {"labels": null, "annotations": null}}));
+                "keep new".to_owned()
+            }
+            WriteKind::Patch(patch) | WriteKind::PatchStatus(patch) => {
+                self.set(name, patch);
+                format!("patch {name}")
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn spread_returns_new_pod_first_within_the_budget_and_across_a_leader_change() {
+    let mut scene = Scene::bunched();
+    scene.objects.push(json!({
+        "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "budget", "namespace": "default"},
+        "spec": {"selector": {}}, "status": {"currentHealthy": 2, "desiredHealthy": 2, "disruptionsAllowed": 0},
+    }));
+    assert_eq!(scene.after(59), "");
+    assert_eq!(scene.after(1), "create on b1");
+    scene.planner = Planner::default();
+    scene.set("new", ready("True"));
+    assert_eq!(scene.after(5), "");
+    scene.set("budget", json!({"status": {"disruptionsAllowed": 1}}));
+    assert_eq!(scene.after(1), "patch budget, delete p0, keep new");
+    assert_eq!(scene.after(3_600), "");
+}
+
+#[test]
+fn only_a_strict_improvement_is_a_move() {
+    assert_eq!(Scene::new(&["a1", "a2"], &["a1", "a1"]).after(60), "create on a2");
+    assert_eq!(Scene::new(&["a1", "a2", "b1"], &["a1", "a1"]).after(60), "create on b1");
+    assert_eq!(Scene::new(&["a1", "b1"], &["a1", "a1", "b1"]).after(60), "");
+    assert_eq!(Scene::new(&["a1", "b1"], &["a1"]).after(60), "");
+}
+
+#[test]
+fn some_pods_stay() {
+    let annotated = |key: &str, value: &str| json!({"metadata": {"annotations": {key: value}}});
+    let near =
+        json!({"weight": 1, "preference": {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["a"]}]}});
+    let affinity = json!({"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [near]}});
+    for (names, change) in [
+        ("web", annotated("barque.dev/rebalance", "false")),
+        ("p0 p1", annotated("barque.dev/rebalance", "no")),
+        ("p0 p1", annotated("barque.dev/failover", "fence")),
+        ("p0 p1", owned_by("Job", "set")),
+        ("p0 p1", json!({"spec": {"volumes": [{"name": "v", "emptyDir": {}}]}})),
+        ("p0 p1", json!({"spec": {"affinity": affinity}})),
+        ("web", json!({"spec": {"paused": true}})),
+        ("web", json!({"spec": {"strategy": {"type": "Recreate"}}})),
+        ("web", json!({"spec": {"strategy": {"rollingUpdate": {"maxSurge": 0}}}})),
+        ("web", json!({"status": {"updatedReplicas": 1}})),
+        ("p1", ready("False")),
+    ] {
+        let mut scene = Scene::bunched();
+        for name in names.split(' ') {
+            scene.set(name, change.clone());
+        }
+        assert_eq!(scene.after(60), "", "{change}");
+    }
+}
+
+#[test]
+fn a_failed_move_is_undone_and_backs_off_and_a_needed_pod_is_kept() {
+    let mut scene = Scene::bunched();
+    assert_eq!(scene.after(60), "create on b1");
+    assert_eq!(scene.after(600), "");
+    assert_eq!(scene.after(10), "delete new");
+    assert_eq!(scene.after(290), "");
+    assert_eq!(scene.after(10), "create on b1");
+    scene.set("set", json!({"spec": {"replicas": 3}}));
+    assert_eq!(scene.after(1), "keep new");
+}
+
+#[test]
+fn a_stuck_pod_moves_only_to_where_it_may_start() {
+    for (outcome, expected) in [(ready("False"), "delete p0, keep new"), (waiting("ErrImagePull"), "delete new")] {
+        let mut scene = Scene::new(&["a1", "b1", "c1"], &["a1"]);
+        scene.set("p0", waiting("ImagePullBackOff"));
+        assert_eq!(scene.after(10), "");
+        scene.set("c1", json!({"status": {"images": [{"names": ["i:latest"]}]}}));
+        for reason in ["ContainerCreating", "CrashLoopBackOff", "CreateContainerConfigError"] {
+            scene.set("p0", waiting(reason));
+            assert_eq!(scene.after(10), "", "{reason}");
+        }
+        scene.set("p0", waiting("ImagePullBackOff"));
+        assert_eq!(scene.after(1), "create on c1");
+        scene.set("new", outcome);
+        assert_eq!(scene.after(1), expected);
+        assert_eq!(scene.after(200), "");
+    }
+}
+
+#[test]
+fn a_failed_mount_is_known_from_its_event() {
+    let mut scene = Scene::new(&["a1", "b1", "c1"], &["a1", "c1"]);
+    scene.set("p0", waiting("ContainerCreating"));
+    let metadata = json!({"name": "p0.1", "namespace": "default"});
+    scene.objects.push(json!({"apiVersion": "v1", "kind": "Event", "metadata": metadata, "reason": "FailedMount"}));
+    assert_eq!(scene.after(10), "create on c1");
+}
+
+#[test]
+fn flapping_is_penalized_for_a_while_but_an_outage_is_not() {
+    for (victims, expected) in [("a1", "patch a1"), ("a1 b1", "")] {
+        let mut scene = Scene::new(&["a1", "b1"], &[]);
+        for (status, writes) in
+            [("Unknown", ""), ("True", ""), ("False", ""), ("True", ""), ("Unknown", expected), ("True", "")]
+        {
+            for victim in victims.split(' ') {
+                scene.set(victim, ready(status));
+            }
+            assert_eq!(scene.after(10), writes);
+        }
+        scene.planner = Planner::default();
+        assert_eq!(scene.after(580), "");
+        assert_eq!(scene.after(10), expected);
+        assert_eq!(scene.after(10), "");
+    }
+}
+
+#[test]
+fn failed_starts_need_two_tenants_and_condemn_few_nodes() {
+    let mut scene = Scene::new(&["a1", "b1", "c1"], &[]);
+    for (tenant, expected) in [("one", ""), ("one", ""), ("two", "patch a1")] {
+        for node in ["a1", "b1"] {
+            scene.planner.nodes.note_failed_start(node, tenant.to_owned(), scene.at, scene.now);
+        }
+        assert_eq!(scene.after(1), expected);
+    }
+}
+
+#[test]
+fn a_penalty_outweighs_all_scores_but_is_no_filter() {
+    let tainted =
+        |name: &str, key: &str| node(name, json!({"spec": {"taints": [{"key": key, "effect": "PreferNoSchedule"}]}}));
+    let mut large = pod("large", requests(3_000, 7_000));
+    large.node = Some("full".into());
+    let state = cluster([tainted("empty", UNRELIABLE), tainted("full", "other")], [large]);
+    let mut surge = pod_json("p", json!({}));
+    surge["metadata"]["annotations"] = json!({MOVE_TO: "empty"});
+    for (new, expected) in
+        [(pod("p", json!({})), "full"), (pod("p", requests(2_000, 1)), "empty"), (pod_of(surge), "empty")]
+    {
+        let pods = queue([new]);
+        assert_eq!(explain(&state, &pods[0]).nodes[0].node, expected);
+        for exhaustive in [false, true] {
+            let options = PlanOptions { exhaustive, ..PlanOptions::default() };
+            assert_eq!(&*plan(&state, &pods, &options).binds[0].node, expected);
+        }
+    }
+}
