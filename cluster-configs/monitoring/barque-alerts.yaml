@@ -18,12 +18,25 @@ groups:
           summary: "No master knows a leader: nothing can be read freshly or written"
           action: "See which masters run and reach each other: `barque cluster status`."
       - alert: BarqueNoFaultTolerance
-        expr: max(barque_raft_voters_connected{job="barque"}) - floor(max(barque_raft_voters{job="barque"}) / 2) <= 1 and max(barque_raft_voters{job="barque"}) > 1
+        expr: (max(barque_raft_failures_tolerated{job="barque"}) == 0 or max(barque_raft_voters_connected{job="barque"}) - floor(max(barque_raft_voters{job="barque"}) / 2) <= 1) and max(barque_raft_voters{job="barque"}) > 1
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "One more lost master stops the cluster"
-          action: "`barque cluster status` says who is missing, or is not a voter yet: bring it back, or replace it."
+          action: "`barque cluster status` says who is missing or unfit, or is not a voter yet: bring it back, or replace it."
+      - alert: BarqueMasterUnfit
+        expr: max by (instance) (barque_raft_fit{job="barque"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Master {{ $labels.instance }} runs, but cannot write its log or is not in sync with a majority"
+          action: "`barque cluster status` names the cause."
+      - alert: BarqueUserAtLimit
+        expr: sum by (instance, limit) (rate(barque_apiserver_user_limit_refusals_total{job="barque"}[5m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses a user who holds too many {{ $labels.limit }}"
+          action: "The master's log names the user. Restart the program that leaks them."
       - alert: BarqueLeaderFlaps
         expr: max(increase(barque_raft_leader_changes_total{job="barque"}[15m])) > 4
         labels: { severity: warning }

@@ -40,7 +40,11 @@ impl LeadershipPage {
         let status = self.store.status();
         let leadership = *self.store.leadership().borrow();
         let (told, changes) = (self.store.descriptions(), self.store.leader_changes());
-        let page = document(&status, leadership, &told, &changes, &self.store.write_gaps());
+        let mut page = document(&status, leadership, &told, &changes, &self.store.write_gaps());
+        let verdicts = self.store.recent_survey().verdicts;
+        for (master, member) in page.masters.iter_mut().zip(&status.members) {
+            master["unfit"] = json!(verdicts.get(&member.member.id).map(ToString::to_string));
+        }
         Ok(LeadershipReport { quorum: Some(self.quorum()), ..page })
     }
 

@@ -21,6 +21,7 @@ pub mod nfs_volumes;
 pub mod node_volumes;
 pub mod openapi;
 pub mod patch;
+pub mod pod_move;
 pub mod policy;
 pub mod quota;
 pub mod removed;

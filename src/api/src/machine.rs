@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Object;
+use crate::k8s_openapi::api::core::v1::Node;
 
 /// The Node annotation that holds its [`MachineIdentity`] as JSON.
 pub const ANNOTATION: &str = "barque.dev/machine";
@@ -73,6 +74,11 @@ impl fmt::Display for MachineIdentity {
             None => formatter.write_str(&self.address),
         }
     }
+}
+
+/// Whether masters can probe a node's machine. Simulated nodes have none, and report no network.
+pub fn has_machine(node: &Node) -> bool {
+    node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == "NetworkUnavailable")
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub struct ServerOptions {
     pub header_read_timeout: Duration,
     /// A TLS handshake must be finished after this long.
     pub handshake_timeout: Duration,
-    /// Connections served at once; more are closed at once.
+    /// Connections served at once. One user gets about two thirds of them.
     pub max_connections: usize,
     /// Seats that priority levels share out: requests worked on at once,
     /// where wide lists take several. Watches and other streams hold theirs
@@ -35,7 +35,7 @@ pub struct ServerOptions {
     /// A request (streams excepted) is given up after this long; clients may
     /// ask for less.
     pub request_timeout: Duration,
-    /// Watches and log streams at once; more are answered 429.
+    /// Watches and log streams at once. One user gets about two thirds of them, and then 429.
     pub max_streams: usize,
     /// Whether proxies to Pods, Services and nodes may lead to this machine's
     /// own loopback addresses: only where everything runs on one machine.
@@ -89,12 +89,12 @@ impl Default for ServerOptions {
             body_timeout: Duration::from_secs(20),
             header_read_timeout: Duration::from_secs(30),
             handshake_timeout: Duration::from_secs(10),
-            max_connections: 8_192,
+            max_connections: 13_000,
             max_in_flight: 1_024,
             max_queueing: Duration::from_secs(15),
             refusal_pause: Duration::from_secs(1),
             request_timeout: Duration::from_mins(1),
-            max_streams: 16_384,
+            max_streams: 25_000,
             proxy_to_loopback: false,
             max_streams_per_connection: 1_000,
             stream_window_bytes: 256 << 10,

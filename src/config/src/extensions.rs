@@ -12,11 +12,16 @@ use serde_json::Value;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Extensions {
-    /// An option in a released section, for the tests of this crate.
-    #[cfg(test)]
-    #[serde(rename = "failover.example")]
-    pub example: Option<bool>,
-    /// A section of its own, likewise.
+    /// Whether replicas spread again over zones that have recovered.
+    #[serde(rename = "failover.rebalance")]
+    pub rebalance: Option<bool>,
+    /// Whether a replaceable Pod that cannot start, or whose node cannot run it, is replaced on another node.
+    #[serde(rename = "failover.replaceStuckPods")]
+    pub replace_stuck_pods: Option<bool>,
+    /// Whether an unfit master closes its clients' connections, besides ending their watches.
+    #[serde(rename = "failover.drainUnfitMasters")]
+    pub drain_unfit_masters: Option<bool>,
+    /// A section of its own, for the tests of this crate.
     #[cfg(test)]
     #[serde(rename = "exampleSection")]
     pub example_section: barque_settings::UpgradesConfig,
@@ -27,10 +32,27 @@ impl Extensions {
     /// Each must be an `Option`, so that a file which chooses the old behaviour differs from one that says nothing.
     pub fn for_new_cluster() -> Self {
         Self {
+            rebalance: Some(true),
+            replace_stuck_pods: Some(true),
+            drain_unfit_masters: Some(true),
             #[cfg(test)]
-            example: Some(true),
-            ..Self::default()
+            example_section: barque_settings::UpgradesConfig::default(),
         }
+    }
+
+    /// Whether `failover.rebalance` is on.
+    pub fn rebalances(&self) -> bool {
+        self.rebalance == Some(true)
+    }
+
+    /// Whether `failover.replaceStuckPods` is on.
+    pub fn replaces_stuck_pods(&self) -> bool {
+        self.replace_stuck_pods == Some(true)
+    }
+
+    /// Whether `failover.drainUnfitMasters` is on.
+    pub fn drains_unfit_masters(&self) -> bool {
+        self.drain_unfit_masters == Some(true)
     }
 
     /// Checks what the types do not.

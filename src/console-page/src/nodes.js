@@ -9,7 +9,7 @@ import { byName, created, filtered, link, objectPage, podTable, unavailable, usa
 import { condition, groupBy, isFinished, isTrue } from "./status.js";
 import { UNKNOWN, age, bytes, cores, quantity } from "./units.js";
 
-const PRESSURES = ["MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"];
+const PRESSURES = ["Unfit", "MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"];
 
 export const zoneOf = (node) => node.metadata.labels?.["topology.kubernetes.io/zone"] || "";
 export const isReady = (node) => isTrue(node, "Ready");

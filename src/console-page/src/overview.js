@@ -23,6 +23,7 @@ function masterCard(group, master, isStale) {
     ["Zone", master.zone],
     ["Voter", master.voter ? "yes" : "no"],
     ...(master.connected ? [
+      ...(master.unfit ? [["Unfit", badge(master.unfit, "bad")]] : []),
       // A follower cannot know what it lacks.
       ["Lag", master.lag === null || group.answeredBy !== group.leader ? "" : `${master.lag} entries`],
       ["Log fsync", master.syncMs === null ? "" : `${master.syncMs.toFixed(1)} ms`],
@@ -36,7 +37,7 @@ function quorumBadge({ masters }) {
   const voters = masters.filter((master) => master.voter);
   const reachable = voters.filter((master) => master.connected).length;
   const needed = Math.floor(voters.length / 2) + 1;
-  return badge(`${reachable}/${voters.length} voters reachable, ${needed} needed`, reachable < needed ? "bad" : reachable < voters.length ? "warn" : "good");
+  return badge(`${reachable}/${voters.length} voters reachable, ${needed} needed`, reachable < needed ? "bad" : voters.some((master) => !master.connected || master.unfit) ? "warn" : "good");
 }
 
 function numbers(state, pods) {

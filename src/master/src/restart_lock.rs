@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_raft::{MemberRole, MemberStatus, RaftStore, majority};
+use barque_raft::{MemberRole, MemberStatus, RaftStore, Survey, majority};
 use barque_store::tables::{DecodeError, MEMBERS, Stage, Table, registry};
 use barque_store::{MasterId, Revision, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -17,8 +17,6 @@ const LOCKS: Table<Lock> = Table::new(registry::RESTART_LOCKS);
 const NAME: &str = "members";
 const MAX_TTL: Duration = Duration::from_mins(15);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Log entries that a healthy voter may lack.
-const MAX_LAG: u64 = 1_000;
 
 /// The purpose of a member that stops for good. It takes over a lock that the member has for another.
 pub const REMOVAL: &str = "removal";
@@ -75,10 +73,18 @@ pub fn holder(store: &RaftStore, world: &World) -> Result<Option<String>, Decode
     Ok(lock.and_then(|lock| store.members().into_iter().find(|it| it.id.0 == lock.member)).map(|member| member.name))
 }
 
-/// Whether a voter may restart while so many of the others are unhealthy. One or two
+/// Whether the others keep a quorum while a voter restarts. One or two healthy
 /// voters cannot restart without a pause, and must be able to all the same.
-fn may_restart(voters: usize, unhealthy: usize) -> bool {
-    unhealthy == 0 || voters - unhealthy > majority(voters)
+fn may_restart(survey: &Survey, member: MasterId) -> Result<(), Blocked> {
+    let has_diverged = |id: MasterId| survey.descriptions.get(&id).is_some_and(|it| it.diverged);
+    let others = survey.members.iter().filter(|it| it.voter && it.member.id != member).map(|it| &it.member);
+    let unfit = others.filter(|it| survey.unfit(it.id).is_some() || has_diverged(it.id));
+    let mut missing: Vec<String> = unfit.map(|it| it.name.clone()).collect();
+    if missing.is_empty() {
+        missing.extend(survey.cut_links().iter().map(|(a, b)| format!("the link between {a} and {b}")));
+    }
+    let is_safe = missing.is_empty() || survey.survives(|it| it.id == member || has_diverged(it.id));
+    if is_safe { Ok(()) } else { Err(Blocked::Quorum { missing }) }
 }
 
 /// Why one or two voters may not pause the API for a restart. Whoever runs so few has accepted such pauses, but not
@@ -111,25 +117,23 @@ fn membership_obstacle(
     Ok(None)
 }
 
-async fn check_quorum(store: &RaftStore, member: MasterId, requested_at: Option<Revision>) -> Result<(), Blocked> {
-    let described = store.describe_all().await;
-    let members = store.status().members;
-    let mut voters = members.clone();
-    voters.retain(|it| it.voter);
-    if voters.iter().all(|it| it.member.id != member) {
+async fn check_quorum(
+    store: &RaftStore,
+    world: &World,
+    member: MasterId,
+    requested_at: Option<Revision>,
+) -> Result<(), Blocked> {
+    let survey = store.survey().await;
+    if !survey.members.iter().any(|it| it.voter && it.member.id == member) {
         return Ok(());
     }
-    let newest = described.values().flatten().map(|it| it.next_committed_index).max().unwrap_or(0);
-    let is_healthy = |id: MasterId| {
-        let description = described.get(&id).and_then(Option::as_ref);
-        description.is_some_and(|it| !it.diverged && it.leader.is_some() && it.next_log_index + MAX_LAG >= newest)
-    };
-    let unhealthy = voters.iter().filter(|it| it.member.id != member && !is_healthy(it.member.id));
-    let missing: Vec<String> = unhealthy.map(|it| it.member.name.clone()).collect();
-    if !may_restart(voters.len(), missing.len()) {
-        return Err(Blocked::Quorum { missing });
-    }
-    membership_obstacle(&members, &store.view().snapshot(), requested_at).map_err(StoreError::from)?.map_or(Ok(()), Err)
+    may_restart(&survey, member)?;
+    let obstacle = membership_obstacle(&survey.members, &store.view().snapshot(), requested_at);
+    obstacle.map_err(StoreError::from)?.map_or(Ok(()), Err)?;
+    // A verdict takes seconds. So the others prove that they sync a new entry now.
+    records::commit(store, world, Vec::new(), Vec::new()).await?;
+    store.read_barrier(BARRIER_TIMEOUT).await?;
+    may_restart(&store.synced_survey().await, member)
 }
 
 /// Takes or renews the lock for a member's restart. `requested_at` is the revision of the record that asks for
@@ -142,7 +146,7 @@ pub async fn acquire(
     ttl: Duration,
     requested_at: Option<Revision>,
 ) -> Result<(), Blocked> {
-    take(store, world, member, purpose, ttl, check_quorum(store, member, requested_at)).await
+    take(store, world, member, purpose, ttl, check_quorum(store, world, member, requested_at)).await
 }
 
 /// As [`acquire`], for a caller with its own rule about members that are down.
@@ -194,12 +198,32 @@ pub async fn release(store: &RaftStore, world: &World, member: MasterId, purpose
 mod tests {
     use super::*;
 
+    fn survey(voters: u64) -> Survey {
+        let ids = || (1..=voters).map(MasterId);
+        let member = |id| barque_raft::Member { id, name: format!("m{id}"), ..Default::default() };
+        let members = ids().map(|id| MemberStatus { member: member(id), voter: true, connected: true, lag: None });
+        let described =
+            ids().map(|id| (id, barque_raft::Description { reaches: ids().collect(), ..Default::default() }));
+        Survey::new(members.collect(), described.collect())
+    }
+
+    #[test]
+    fn the_voter_that_joins_two_others_does_not_restart() {
+        let mut survey = survey(3);
+        survey.descriptions.get_mut(&MasterId(2)).unwrap().reaches.pop();
+        let refusal = may_restart(&survey, MasterId(1)).unwrap_err().to_string();
+        assert!(refusal.contains("the link between m2 and m3"), "{refusal}");
+        assert!(may_restart(&survey, MasterId(2)).is_ok());
+    }
+
     #[test]
     fn a_restart_needs_a_spare_voter_unless_all_are_healthy() {
         for (voters, unhealthy, expected) in
             [(1, 0, true), (2, 0, true), (2, 1, false), (3, 0, true), (3, 1, false), (5, 1, true), (5, 2, false)]
         {
-            assert_eq!(may_restart(voters, unhealthy), expected, "{unhealthy} of {voters}");
+            let mut survey = survey(voters);
+            survey.verdicts.extend((2..2 + unhealthy).map(|id| (MasterId(id), barque_raft::Unfit::DiskStalled)));
+            assert_eq!(may_restart(&survey, MasterId(1)).is_ok(), expected, "{unhealthy} of {voters}");
         }
     }
 

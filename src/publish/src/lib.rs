@@ -172,7 +172,7 @@ impl Publisher {
     fn health(&self, snapshot: &Snapshot, masters: &mut Masters, now: Instant) -> Health {
         let nodes = snapshot.list(NODES, None).map(|record| &*record.key().object.name);
         let down = nodes.filter(|name| self.liveness.is_down(name)).map(str::to_owned).collect();
-        Health { masters: masters.live(self.store.status().members, now), down }
+        Health { masters: masters.live(self.store.serving_members(), now), down }
     }
 
     fn plan(&self, snapshot: &Snapshot, health: &Health) -> Result<(Plan, Vec<Problem>), DecodeError> {

@@ -210,7 +210,14 @@ impl Collector for Replica {
         let flag = |yes: bool| i64::from(yes);
         let reached = status.members.iter().filter(|m| m.voter && m.connected).count();
         let space = core.disk.space();
+        let survey = core.recent_survey();
         let gauges = [
+            ("fit", "1 if this master syncs its log and is in sync with a majority", flag(survey.unfit(own).is_none())),
+            (
+                "failures_tolerated",
+                "Further voters that can fail, whichever they are",
+                number(survey.tolerates() as u64),
+            ),
             ("term", "Current term", number(status.term.0)),
             ("leads", "1 if this master is the leader", flag(leadership.leader == Some(own))),
             ("has_leader", "1 if this master knows a leader", flag(leadership.leader.is_some())),

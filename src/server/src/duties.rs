@@ -83,6 +83,7 @@ pub fn all(
     duties.insert(0, scheduler(scheduling));
     duties.push(Arc::new(mover));
     duties.push(fencing);
+    duties.extend(extensions.replaces_stuck_pods().then(barque_controllers::unfit_nodes_duty));
     duties.push(barque_acme::duty(config));
     duties.push(Arc::new(Bootstrap {
         pipeline: Arc::clone(pipeline),

@@ -7,7 +7,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_config::ServerConfig;
 use barque_controllers::{FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions};
 use barque_process::run::{Program, RunError};
-use barque_raft::{MemberStatus, RaftStore, majority};
+use barque_raft::{Member, RaftStore, Survey};
 use barque_runtime::{Duty, Liveness};
 use barque_sessions::SessionOptions;
 use barque_store::Term;
@@ -43,21 +43,19 @@ impl FenceCommand for PowerSwitch {
     }
 
     fn would_cost_quorum(&self, node: &Node) -> bool {
-        is_needed(node, &self.store.status().members)
+        is_needed(node, &self.store.recent_survey())
     }
 }
 
 /// Whether too few voters would be left without those on a node's machine, which have its name or one of its addresses.
-fn is_needed(node: &Node, members: &[MemberStatus]) -> bool {
+fn is_needed(node: &Node, survey: &Survey) -> bool {
     let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     let names: Vec<&str> = addresses.map(|it| it.address.as_str()).chain(node.metadata.name.as_deref()).collect();
-    let is_there = |status: &MemberStatus| {
-        let host = status.member.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
-        names.contains(&host) || names.contains(&status.member.name.as_str())
+    let is_there = |member: &Member| {
+        let host = member.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+        names.contains(&host) || names.contains(&member.name.as_str())
     };
-    let voters = || members.iter().filter(|status| status.voter);
-    let (there, elsewhere): (Vec<_>, Vec<_>) = voters().filter(|status| status.connected).partition(|it| is_there(it));
-    !there.is_empty() && elsewhere.len() < majority(voters().count())
+    survey.members.iter().any(|it| it.voter && it.connected && is_there(&it.member)) && !survey.survives(is_there)
 }
 
 async fn power_off(program: &Program, node: &str, address: &str) -> Result<(), FenceError> {
@@ -96,14 +94,21 @@ mod tests {
             (&[true], true),
             (&[true, true, true, false, false], true),
         ] {
-            let member = |(index, connected): (usize, &bool)| MemberStatus {
-                member: barque_raft::Member { address: format!("192.0.2.{}:6444", index + 1), ..Default::default() },
+            let member = |(index, connected): (usize, &bool)| barque_raft::MemberStatus {
+                member: Member {
+                    id: barque_store::MasterId(index as u64),
+                    address: format!("192.0.2.{}:6444", index + 1),
+                    ..Default::default()
+                },
                 voter: true,
                 connected: *connected,
                 lag: None,
             };
             let members: Vec<_> = connected.iter().enumerate().map(member).collect();
-            assert_eq!(is_needed(&node, &members), expected, "{connected:?}");
+            let up = || members.iter().filter(|it| it.connected).map(|it| it.member.id);
+            let described =
+                up().map(|id| (id, barque_raft::Description { reaches: up().collect(), ..Default::default() }));
+            assert_eq!(is_needed(&node, &Survey::new(members.clone(), described.collect())), expected, "{connected:?}");
         }
     }
 

@@ -25,6 +25,7 @@ use barque_config::{Extensions, ServerConfig, overrides, switched_off};
 use barque_master::access;
 use barque_master::announce;
 use barque_master::error::ServerError;
+use barque_master::fitness::Fitness;
 use barque_master::master_names;
 use barque_master::nodes::NodeStreams;
 use barque_master::readiness::{self, Readiness};
@@ -245,13 +246,22 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let duty_token = CancellationToken::new();
     let group = store.clone();
     let live = Arc::new(move || {
-        let members = group.status().members.into_iter();
+        let members = group.serving_members().into_iter();
         members.filter(|member| member.connected).map(|member| member.member.name).collect()
     });
     let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
-    let mut all = duties::all(&config, &store, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
+    let mut all = duties::all(
+        &config,
+        &store,
+        &pipeline,
+        heard,
+        &certificates,
+        &access.tokens,
+        front_proxy.clone(),
+        &settings.extensions,
+    )?;
     all.push(agents.duty());
     let volume_backups =
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
@@ -301,10 +311,11 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
     let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
     tokio::spawn(Arc::clone(&readiness).follow(Arc::clone(pipeline.quorum()), token.clone()));
+    let fitness = Fitness::new(store.clone(), Arc::clone(&readiness));
     let vip = config
         .vip
-        .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), readiness.clone(), World::system(), &for_agents));
-    let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), readiness.clone(), World::system());
+        .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), fitness.clone(), World::system(), &for_agents));
+    let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), fitness.clone(), World::system());
     let group = store.clone();
     let mut router = Router::new(Arc::clone(&pipeline), move |user| is_master(&group, user));
     let operations =
@@ -328,7 +339,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     volume_backups.register(&mut router);
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
-    router.route(&Arc::new(LeadershipPage::new(store.clone(), Arc::clone(&readiness))), LeadershipPage::report);
+    router.route(&Arc::new(LeadershipPage::new(store.clone(), readiness)), LeadershipPage::report);
     router.route(
         &Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())),
         CertificatesPage::report,
@@ -343,13 +354,13 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     };
     router.route_raw(&Arc::new(upgrade_paths), UpgradePaths::act);
     router.assert_serves(barque_admin::routes::ALL);
-    let health = Arc::clone(&readiness);
+    let health = Arc::clone(&fitness);
     upgrader.serving(move || barque_apiserver::HealthCheck::check(&*health));
     let api = Api::builder(pipeline)
         .metrics(Arc::clone(&metrics))
         .identity(identity)
         .service_accounts(tokens)
-        .check(readiness)
+        .check(fitness.clone())
         .own_paths(Arc::new(router))
         .proxy(node_streams);
     let mut api = api.proxy_identity(front_proxy.clone());
@@ -360,6 +371,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         api = api.audit(audit);
     }
     let api = api.options(api_options(&config, &settings.extensions)).build();
+    let shedding = fitness.follow(Arc::clone(&api), settings.extensions.drains_unfit_masters());
+    tokio::spawn(token.clone().run_until_cancelled_owned(shedding));
     let api_token = CancellationToken::new();
     let threads = (0..client_threads()).map(|_| Threads::start("api", 1)).collect::<Result<Vec<_>, _>>();
     let threads = threads.map_err(ServerError::Threads)?;

@@ -11,9 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::machine::has_machine;
 use barque_network::addresses::NodeAddresses;
 use barque_network::reachability::{Detector, PROBE_TIMEOUT, Target, answers};
-use barque_network::records::CONDITION;
 use barque_runtime::Liveness;
 use barque_store::{Record, View};
 use futures::future::BoxFuture;
@@ -196,10 +196,6 @@ impl MachineMonitor {
             tracing::warn!(node, "machine is down: heartbeats and TCP probes timed out");
         }
     }
-}
-
-fn has_machine(node: &Node) -> bool {
-    node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == CONDITION)
 }
 
 /// Whether a machine responds now at the internal address of a Node.

@@ -8,6 +8,7 @@ use crate::error::ConfigError;
 pub const NAMES: &[&str] = &[
     "bootstrap",
     "scheduler",
+    "pod-moves",
     "deployment",
     "replicaset",
     "replicationcontroller",

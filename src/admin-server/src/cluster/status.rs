@@ -9,7 +9,7 @@ use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_master::restart_lock;
-use barque_raft::{Description, Measured, MemberRole, MemberStatus, feature_level, majority};
+use barque_raft::{Description, Measured, MemberRole, MemberStatus, Survey, feature_level, majority};
 use barque_store::{MasterId, Store};
 
 use super::findings::{self, Depth};
@@ -71,15 +71,10 @@ fn view(
 }
 
 /// Puts together what members told.
-pub(crate) fn compose(
-    cluster_id: &str,
-    own: MasterId,
-    level: u32,
-    members: &[MemberStatus],
-    told: &BTreeMap<MasterId, Option<Description>>,
-) -> ClusterStatus {
+pub(crate) fn compose(cluster_id: &str, own: MasterId, level: u32, survey: &Survey) -> ClusterStatus {
+    let members = &survey.members;
     let names: BTreeMap<MasterId, String> = members.iter().map(|m| (m.member.id, m.member.name.clone())).collect();
-    let known = |id: MasterId| told.get(&id).and_then(Option::as_ref);
+    let known = |id: MasterId| survey.descriptions.get(&id);
     let all: Vec<&Description> = members.iter().filter_map(|m| known(m.member.id)).collect();
     // Of several that think they lead, the one of the highest term does.
     let leader = all.iter().filter(|d| d.role == "leader").max_by_key(|d| d.term).copied();
@@ -104,21 +99,23 @@ pub(crate) fn compose(
         voters,
         needed,
         reachable,
-        tolerates: reachable.saturating_sub(needed),
+        tolerates: survey.tolerates(),
         members: views,
         problems: Vec::new(),
     };
-    status.problems = findings::of_members(&status).into_iter().map(|it| it.problem).collect();
+    status.problems = findings::of_members(&status, survey).into_iter().map(|it| it.problem).collect();
     status
 }
 
 impl ClusterPaths {
     /// What all members tell now.
     pub(super) async fn overview(&self) -> ClusterStatus {
-        let told = self.store.describe_all().await;
-        let members = self.store.status().members;
+        self.overview_of(&self.store.survey().await)
+    }
+
+    fn overview_of(&self, survey: &Survey) -> ClusterStatus {
         let level = feature_level(&self.store.view().snapshot());
-        compose(self.store.cluster_id(), self.store.id(), level, &members, &told)
+        compose(self.store.cluster_id(), self.store.id(), level, survey)
     }
 
     pub(super) async fn status(&self, _: &User, _: GetStatus) -> Result<Status, StatusError> {
@@ -131,7 +128,8 @@ impl ClusterPaths {
 
     /// Without a depth, only with the problems that cost no further request.
     pub(super) async fn describe(&self, depth: Option<Depth>) -> Result<Status, StatusError> {
-        let mut cluster = self.overview().await;
+        let survey = self.store.survey().await;
+        let mut cluster = self.overview_of(&survey);
         if self.store.is_expelled() {
             let text = "this master was removed from the cluster: ask another one";
             return Err(StatusError::new(Reason::ServiceUnavailable, text));
@@ -140,7 +138,7 @@ impl ClusterPaths {
         let storage = usage.map(|usage| StorageView { used_bytes: usage.used_bytes, quota_bytes: usage.quota_bytes });
         let members: Vec<Description> = self.store.descriptions().into_values().collect();
         let broken_links = links::broken(&members, cluster.leader.as_deref());
-        let mut health = self.quick_findings(&cluster, &broken_links);
+        let mut health = self.quick_findings(&cluster, &survey, &broken_links);
         let restarting = restart_lock::holder(&self.store, &self.world).unwrap_or_else(|error| {
             health.findings.push(findings::undecodable(Area::Operations, &error));
             None

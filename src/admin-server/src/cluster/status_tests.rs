@@ -22,8 +22,30 @@ fn told(id: u64, role: &str, log: u64) -> (MasterId, Option<Description>) {
     (MasterId(id), Some(told))
 }
 
+fn survey(members: &[MemberStatus], told: &[(MasterId, Option<Description>)]) -> Survey {
+    let up: Vec<MasterId> = told.iter().filter(|it| it.1.is_some()).map(|it| it.0).collect();
+    let linked = told.iter().filter_map(|(id, it)| Some((*id, Description { reaches: up.clone(), ..it.clone()? })));
+    Survey::new(members.to_vec(), linked.collect())
+}
+
 fn status(members: &[MemberStatus], told: &[(MasterId, Option<Description>)]) -> ClusterStatus {
-    compose("c", MasterId(1), 1, members, &told.iter().cloned().collect())
+    compose("c", MasterId(1), 1, &survey(members, told))
+}
+
+#[test]
+fn a_hung_disk_and_a_cut_link_leave_no_voter_to_spare() {
+    let members = [1, 2, 3].map(|id| member(id, MemberRole::Voter));
+    let mut hung = survey(&members, &[told(1, "leader", 9), told(2, "follower", 9), told(3, "follower", 9)]);
+    let mut cut = hung.clone();
+    hung.verdicts.insert(MasterId(3), barque_raft::Unfit::DiskStalled);
+    cut.descriptions.get_mut(&MasterId(2)).unwrap().reaches.pop();
+    for (survey, problem) in
+        [(hung, "m3 is unfit: its disk does not finish writes"), (cut, "the link between m2 and m3 is down")]
+    {
+        let status = compose("c", MasterId(1), 1, &survey);
+        assert_eq!((status.reachable, status.tolerates), (3, 0));
+        assert_eq!(status.problems, ["losing one more voter would lose quorum", problem]);
+    }
 }
 
 #[test]
@@ -82,5 +104,7 @@ fn learners_and_witnesses_are_called_so() {
     assert_eq!(roles, ["leader", "witness", "learner"]);
     assert_eq!((status.voters, status.needed), (2, 2));
     status.members[1].voter = false;
-    assert!(findings::of_members(&status).iter().any(|it| it.problem == "m2 is not a voter yet"));
+    assert!(
+        findings::of_members(&status, &survey(&members, &[])).iter().any(|it| it.problem == "m2 is not a voter yet")
+    );
 }

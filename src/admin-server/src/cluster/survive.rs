@@ -12,7 +12,7 @@ use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::{Object, StatusError};
 use barque_apiserver::User;
 use barque_config::ServerConfig;
-use barque_raft::{Epoch, MemberRole, MemberStatus, majority};
+use barque_raft::{Epoch, MemberRole, Survey, majority};
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
@@ -79,11 +79,12 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeInfo> {
 /// Puts the report together, for a scheduler with these profiles.
 pub(crate) fn report(
     snapshot: &Snapshot,
-    members: &[MemberStatus],
+    survey: &Survey,
     leader: Option<&str>,
     profiles: &Arc<Profiles>,
     virtual_ips: &VirtualIps,
 ) -> SurvivalReport {
+    let members = &survey.fit_members();
     let (nodes, pods) = (nodes(snapshot), pods(snapshot));
     let mut zones: BTreeSet<&str> = members.iter().map(|m| m.member.zone.as_str()).collect();
     zones.extend(nodes.iter().filter_map(NodeInfo::zone));
@@ -92,7 +93,7 @@ pub(crate) fn report(
         .into_iter()
         .map(|zone| {
             let lost: BTreeSet<&str> = nodes.iter().filter(|n| n.zone() == Some(zone)).map(|n| &*n.name).collect();
-            let quorum = quorum(members, zone, leader);
+            let quorum = quorum(survey, zone, leader);
             let workloads = workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles));
             let (has_quorum, pods) = (quorum.survives, lost_pods(&pods, &lost, &workloads));
             let resources =
@@ -154,7 +155,8 @@ fn lost_pods<'a>(
     .collect()
 }
 
-fn quorum(members: &[MemberStatus], zone: &str, leader: Option<&str>) -> QuorumReport {
+fn quorum(survey: &Survey, zone: &str, leader: Option<&str>) -> QuorumReport {
+    let members = survey.fit_members();
     let voters: Vec<_> = members.iter().filter(|m| m.voter).collect();
     let needed = majority(voters.len());
     let left: Vec<_> = voters.iter().filter(|m| m.member.zone != zone && m.connected).collect();
@@ -163,6 +165,8 @@ fn quorum(members: &[MemberStatus], zone: &str, leader: Option<&str>) -> QuorumR
         format!("{} of {} voters would be left, {needed} are needed", left.len(), voters.len())
     } else if left.iter().all(|m| m.member.role == MemberRole::Witness) {
         "only witnesses would be left, which keep no objects".to_owned()
+    } else if !survey.survives(|member| member.zone == zone) {
+        "a link between the voters that would be left is down".to_owned()
     } else {
         String::new()
     };
@@ -220,9 +224,13 @@ fn workloads(
         }
     }
     let plan = plan(&state, &state.queue(), &PlanOptions::default());
+    let brake = barque_controllers::Brake::after_loss(snapshot, lost);
     for bind in &plan.binds {
         if let Some(count) = replaces.get(&bind.pod.uid).and_then(|workload| counts.get_mut(*workload)) {
-            count.replaced += 1;
+            match brake {
+                Some(brake) => count.why = brake.to_string(),
+                None => count.replaced += 1,
+            }
         }
     }
     for (pod, failure) in &plan.failures {
@@ -283,13 +291,13 @@ impl ClusterPaths {
         let leader = status.members.iter().find(|m| Some(m.member.id) == status.leader);
         let leader = leader.map(|m| m.member.name.clone());
         let snapshot = self.store.view().snapshot();
-        let (members, profiles) = (status.members, Arc::clone(&self.profiles));
+        let (survey, profiles) = (self.store.survey().await, Arc::clone(&self.profiles));
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
         let leadership = *self.store.leadership().borrow();
         let (epoch, has_fence_command) = (Epoch::of(leadership.term.0).0, !self.config.fencing.command.is_empty());
         let report = move || {
             let stateful_pods = stateful_pods(&snapshot, epoch, has_fence_command);
-            let zones = report(&snapshot, &members, leader.as_deref(), &profiles, &virtual_ips);
+            let zones = report(&snapshot, &survey, leader.as_deref(), &profiles, &virtual_ips);
             (SurvivalReport { stateful_pods, ..zones }, barque_teams::review::review(&snapshot))
         };
         let report = tokio::task::spawn_blocking(report).await;

@@ -1,6 +1,6 @@
 //! Zones that are lost on paper.
 
-use barque_raft::Member;
+use barque_raft::{Member, MemberStatus};
 use barque_scheduler::profile::Profile;
 use barque_store::{Draft, Key, Limits, MasterId, MemoryStore, Op, RequestId, Txn};
 use serde_json::json;
@@ -8,8 +8,18 @@ use serde_json::json;
 use super::*;
 
 /// With the scheduler as it is without a configuration.
+fn survey(members: &[MemberStatus]) -> Survey {
+    let mut members = members.to_vec();
+    for (id, it) in (1..).zip(&mut members) {
+        it.member.id = MasterId(id);
+    }
+    let up = || members.iter().filter(|it| it.connected).map(|it| it.member.id);
+    let described = up().map(|id| (id, barque_raft::Description { reaches: up().collect(), ..Default::default() }));
+    Survey::new(members.clone(), described.collect())
+}
+
 fn report(snapshot: &Snapshot, members: &[MemberStatus], leader: Option<&str>) -> SurvivalReport {
-    super::report(snapshot, members, leader, &Arc::default(), &VirtualIps::default())
+    super::report(snapshot, &survey(members), leader, &Arc::default(), &VirtualIps::default())
 }
 
 fn member(name: &str, zone: &str, role: MemberRole) -> MemberStatus {
@@ -37,7 +47,8 @@ fn node(name: &str, zone: &str, cpu: &str) -> (&'static str, Value) {
     let node = json!({
         "apiVersion": "v1", "kind": "Node",
         "metadata": {"name": name, "labels": {"topology.kubernetes.io/zone": zone}},
-        "status": {"allocatable": {"cpu": cpu, "memory": "8Gi", "pods": "110"}},
+        "status": {"allocatable": {"cpu": cpu, "memory": "8Gi", "pods": "110"},
+                   "conditions": [{"type": "Ready", "status": "True"}]},
     });
     ("nodes", node)
 }
@@ -194,6 +205,6 @@ async fn the_configured_profiles_decide() {
     assert_eq!(zone(&usual, "a").workloads[0].why, "another scheduler would have to place it");
     let packing = Profile { name: "packing".into(), ..Profile::default() };
     let profiles = Arc::new(Profiles::new(vec![Profile::default(), packing]));
-    let configured = super::report(&snapshot, &three_zones(), None, &profiles, &VirtualIps::default());
+    let configured = super::report(&snapshot, &survey(&three_zones()), None, &profiles, &VirtualIps::default());
     assert_eq!(fates(zone(&configured, "a")), [("StatefulSet/db".to_owned(), Fate::Interrupted)]);
 }

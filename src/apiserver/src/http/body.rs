@@ -13,7 +13,7 @@ use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http_body::Frame;
 use http_body_util::BodyExt;
 
-use super::memory::Reservation;
+use super::pool::Reservation;
 use crate::gather::{GatherError, gather};
 use crate::pipeline::too_large;
 

@@ -27,10 +27,11 @@ use super::apply::{Caller, is_apply};
 use super::body::BodyError;
 use super::expiry::{self, Expiry};
 use super::info::{self, method_verb};
-use super::memory::Reservation;
+use super::limits::{REQUESTER, Slot};
 use super::metrics::{self, Subject};
 use super::negotiate::{Accepted, BodyFormat, ErrorForm, Format, Offer, accepted, body_format, takes_json};
 use super::path::{Route, parse};
+use super::pool::Reservation;
 use super::present::encode;
 use super::query::{Query, WriteOptions};
 use super::respond::{add_warnings, closing, error_response, json_response, text_response, without_body};
@@ -212,6 +213,9 @@ impl Api {
             }
         };
         *trail = self.trail(audit_id, &user, &asked, &route, &parts).await;
+        if let Some(slot) = parts.extensions.get::<Arc<Slot>>() {
+            Box::pin(self.limits.charge(&self.pipeline, slot, &user)).await?;
+        }
         let mut parts = parts;
         if is_apply(&route) {
             let request = self.audit_request(audit_id, &user, &asked, &route, &parts);
@@ -231,8 +235,9 @@ impl Api {
             proxy.clear(&mut parts.headers);
         }
         let within = record::limit(self.options.request_timeout, &query, &asked)?;
+        let requester = Arc::clone(&user);
         let work = Box::pin(self.answer_known(user, query, asked, route, parts, body, subject, trail.as_ref()));
-        let work = audit::within(trail.clone(), work);
+        let work = audit::within(trail.clone(), REQUESTER.scope(requester, work));
         let answer = match within {
             Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(audit::gave_up().into())),
             None => work.await,

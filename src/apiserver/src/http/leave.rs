@@ -66,12 +66,12 @@ impl Departure {
         self.first.cancel();
     }
 
-    /// An answer is about to go out.
-    pub(super) fn answered(&self, response: &mut Response<Body>) {
+    /// An answer is about to go out. After one that `is_last`, the connection has to go.
+    pub(super) fn answered(&self, response: &mut Response<Body>, is_last: bool) {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
-        let drawn = hits(self.chance, &self.world);
+        let drawn = is_last || hits(self.chance, &self.world);
         if self.http2 {
             // While draining, all are told at once, at the end of the delay: a
             // balancer that has not noticed yet would send them here again.
@@ -142,7 +142,7 @@ mod tests {
 
     fn answer(departure: &Departure) -> bool {
         let mut response = Response::new(Body::empty());
-        departure.answered(&mut response);
+        departure.answered(&mut response, false);
         response.headers().contains_key(CONNECTION)
     }
 
@@ -176,7 +176,7 @@ mod tests {
         let (unlucky, _) = departure(1.0, false);
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        unlucky.answered(&mut response);
+        unlucky.answered(&mut response, false);
         assert!(!response.headers().contains_key(CONNECTION));
     }
 

@@ -166,7 +166,8 @@ impl Api {
             return Ok(response);
         }
         check_state(pod, &request)?;
-        let permit = self.stream_permit(&Streaming { verb: "GET", group: "", resource: "pods", subresource: "log" })?;
+        let permit =
+            self.stream_permit(&Streaming { verb: "GET", group: "", resource: "pods", subresource: "log" }).await?;
         let stopping = self.stopping.clone();
         let stream = self.proxy.logs(node, request).await?;
         let held = stream.take_until(stopping.cancelled_owned()).map(move |chunk| {

@@ -17,8 +17,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use rustc_hash::FxHashMap;
-use tokio::sync::OwnedSemaphorePermit;
 
+use super::pool::Reservation;
 use super::query::Query;
 use crate::auth::Attributes;
 
@@ -267,7 +267,7 @@ impl Metrics {
     }
 
     /// Counts a watch or another stream for as long as it holds its place.
-    pub(super) fn stream(&self, place: OwnedSemaphorePermit, stream: &Streaming<'_>) -> StreamPermit {
+    pub(super) fn stream(&self, place: Reservation, stream: &Streaming<'_>) -> StreamPermit {
         let [group, _, resource, subresource] = self.bounded([stream.group, "", stream.resource, stream.subresource]);
         let labels = LongLabels { verb: stream.verb, group, resource, subresource };
         StreamPermit { _place: place, _counted: Counted::new(self.long.get_or_create_owned(&labels)) }
@@ -304,7 +304,7 @@ pub(super) struct Streaming<'a> {
 
 /// Leave to be a stream.
 pub(super) struct StreamPermit {
-    _place: OwnedSemaphorePermit,
+    _place: Reservation,
     _counted: Counted,
 }
 

@@ -13,6 +13,7 @@ mod handle;
 mod health;
 mod info;
 mod leave;
+mod limits;
 mod list;
 mod logs;
 mod memory;
@@ -23,6 +24,7 @@ mod pacing;
 mod pages;
 mod path;
 mod peers;
+mod pool;
 mod present;
 mod protobuf;
 mod query;
@@ -34,6 +36,7 @@ mod router;
 mod secrets;
 mod select;
 mod serve;
+mod shedding;
 mod stall;
 mod stream;
 mod tokens;
@@ -51,7 +54,6 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub use barque_console_page::console_asset;
@@ -111,7 +113,8 @@ pub struct Api {
     documents: discovery::Documents,
     fairness: Fairness,
     audit: Option<Audit>,
-    streams: Arc<Semaphore>,
+    limits: limits::Limits,
+    shedding: shedding::Shedding,
     body_memory: memory::BodyMemory,
     protobuf: Arc<protobuf::Cache>,
     pacer: Arc<pacing::Pacer>,
@@ -222,6 +225,8 @@ impl ApiBuilder {
             let view = Arc::clone(self.pipeline.store().view());
             Arc::new(protobuf::Cache::new(view, protobuf::MIN_CACHE_BYTES, &mut registry))
         };
+        let limits = limits::Limits::new(&options, &mut self.registry.lock());
+        let stopping = CancellationToken::new();
         Arc::new(Api {
             started: self.pipeline.world().now(),
             metrics: Metrics::new(&self.registry),
@@ -230,12 +235,13 @@ impl ApiBuilder {
             documents: discovery::Documents::new(Arc::clone(&self.pipeline)),
             fairness,
             audit: self.audit,
-            streams: Arc::new(Semaphore::new(options.max_streams)),
+            limits,
+            shedding: shedding::Shedding::new(&stopping),
             body_memory: memory::BodyMemory::new(options.body_memory_bytes),
             protobuf,
             pacer: Arc::default(),
             draining: CancellationToken::new(),
-            stopping: CancellationToken::new(),
+            stopping,
             pipeline: self.pipeline,
             identity: self.identity,
             service_accounts: self.service_accounts,
@@ -296,8 +302,18 @@ impl Api {
         self.stopping.cancel();
     }
 
-    fn stream_permit(&self, stream: &Streaming<'_>) -> Result<StreamPermit, StatusError> {
-        let place = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| busy())?;
+    /// Ends watches and refuses new ones with this reason, until [`Api::accept_clients`].
+    pub fn shed_clients(&self, reason: String, closes_connections: bool) {
+        self.shedding.begin(reason, closes_connections);
+    }
+
+    /// Serves watches again.
+    pub fn accept_clients(&self) {
+        self.shedding.end();
+    }
+
+    async fn stream_permit(&self, stream: &Streaming<'_>) -> Result<StreamPermit, StatusError> {
+        let place = self.limits.stream(&self.pipeline).await?;
         Ok(self.metrics.stream(place, stream))
     }
 }
@@ -318,9 +334,4 @@ pub fn decode_protobuf(bytes: &[u8]) -> Result<serde_json::Value, StatusError> {
 /// its kind says.
 pub fn encode_protobuf(object: &serde_json::Value) -> Result<bytes::Bytes, StatusError> {
     protobuf::encode(object)
-}
-
-/// 429 in upstream's words.
-fn busy() -> StatusError {
-    crate::fairness::too_many(1)
 }

@@ -11,7 +11,7 @@ use barque_api::k8s_openapi::jiff::fmt::rfc2822::DateTimePrinter;
 use barque_revocation::{Credential, Monitor};
 pub use barque_tls::ServerTls;
 use futures::FutureExt;
-use http::Request;
+use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -19,7 +19,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -29,6 +28,7 @@ use tracing::{debug, info, warn};
 use super::cork::Corked;
 use super::expiry::{Expiring, Expiry};
 use super::leave::Departure;
+use super::limits::Slot;
 use super::stall::StallGuard;
 use super::{Api, PeerAddress, PeerProxy, PeerUser};
 use crate::auth::User;
@@ -72,9 +72,7 @@ pub async fn serve(
     let listener = TcpListener::from_std(listener.into_std()?)?;
     let runtimes = if runtimes.is_empty() { vec![Handle::current()] } else { runtimes };
     let mut turn = 0;
-    let slots = Arc::new(Semaphore::new(api.options.max_connections));
     let monitor = Arc::new(Monitor::start(Arc::clone(api.pipeline.store().view()), Duration::ZERO));
-    let everybody = CancellationToken::new();
     let mut connections = JoinSet::new();
     let notice = async {
         shutdown.cancelled().await;
@@ -83,18 +81,23 @@ pub async fn serve(
     };
     tokio::pin!(notice);
     let mut begin = |connections: &mut JoinSet<()>, stream: TcpStream, address: SocketAddr| {
-        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
+        let Some(slot) = api.limits.accept() else {
             api.metrics.refused_connections.inc();
             return;
         };
-        let (acceptor, api, everybody) = (tls.acceptor(), Arc::clone(&api), everybody.clone());
+        let (acceptor, api) = (tls.acceptor(), Arc::clone(&api));
         let monitor = Arc::clone(&monitor);
         let stream = stream.into_std();
         let serving = async move {
-            let _slot = slot;
             let _counted = api.metrics.connection();
             match stream.and_then(TcpStream::from_std) {
-                Ok(stream) => connection(stream, address, acceptor, &api, &monitor, &everybody).await,
+                Ok(stream) => tokio::select! {
+                    biased;
+                    () = connection(stream, address, acceptor, &api, &monitor, &slot) => {}
+                    () = slot.evicted.cancelled() => {
+                        api.metrics.refused_connections.inc();
+                    }
+                },
                 Err(error) => debug!(%error, "cannot register an accepted connection"),
             }
         };
@@ -124,7 +127,7 @@ pub async fn serve(
     drop(listener);
     api.begin_drain();
     api.end_streams();
-    everybody.cancel();
+    api.shedding.closing.cancel();
     let gone = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(api.options.drain_timeout, gone).await.is_err() {
         info!(connections = connections.len(), "drain timed out; closing the remaining connections");
@@ -176,7 +179,7 @@ async fn connection(
     acceptor: TlsAcceptor,
     api: &Arc<Api>,
     monitor: &Monitor,
-    everybody: &CancellationToken,
+    slot: &Arc<Slot>,
 ) {
     let options = &api.options;
     let Some(stream) = Box::pin(handshake(stream, acceptor, api)).await else { return };
@@ -189,13 +192,19 @@ async fn connection(
     let is_http2 = session.alpn_protocol() == Some(b"h2");
     let expiry = Expiry::of_connection(chain.first(), api.pipeline.world());
     let stream = Box::new(Expiring::new(monitor.watch(stream, credential.clone()), Arc::clone(&expiry)));
-    let departure = Departure::new(everybody, &api.draining, options, is_http2, api.pipeline.world());
+    let departure = Departure::new(&api.shedding.connections(), &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
-    let (answering, asked) = (Arc::clone(api), Arc::clone(&departure));
+    let (answering, asked, slot) = (Arc::clone(api), Arc::clone(&departure), Arc::clone(slot));
     let service = service_fn(move |mut request: Request<Incoming>| {
         asked.asked();
         request.extensions_mut().insert(PeerAddress(address));
         request.extensions_mut().insert(Arc::clone(&expiry));
+        let uncharged = (!slot.is_charged()).then(|| Arc::clone(&slot));
+        if let Some(slot) = &uncharged {
+            request.extensions_mut().insert(Arc::clone(slot));
+        }
+        // Commands and the console choose their master themselves.
+        let is_shed = answering.shedding.closes_connections() && request.uri().path().starts_with("/api");
         if standing.proxy {
             request.extensions_mut().insert(PeerProxy);
         }
@@ -210,7 +219,9 @@ async fn connection(
         let (answer, asked) = (answering.respond(request), Arc::clone(&asked));
         async move {
             let mut response = answer.await;
-            asked.answered(&mut response);
+            let is_over_share =
+                response.status() == StatusCode::TOO_MANY_REQUESTS && uncharged.is_some_and(|slot| !slot.is_charged());
+            asked.answered(&mut response, is_shed || is_over_share);
             if let Some(date) = date {
                 response.headers_mut().insert(http::header::DATE, date);
             }

@@ -109,6 +109,8 @@ struct Watcher {
     end: Instant,
     /// Ends it earlier.
     stopping: CancellationToken,
+    /// The same, also when this master is unfit; but only after the initial events.
+    shed: CancellationToken,
     sent: prometheus_client::metrics::counter::Counter,
     /// Whether an event has been sent: headings of tables go along once.
     started: bool,
@@ -128,9 +130,13 @@ impl Api {
         presenter: Presenter,
         version: Version,
     ) -> Result<Response<Body>, StatusError> {
+        // One that begins with a stale read gets that, and then ends.
+        if (options.send_initial_events, options.resource_version) != (Some(true), Some(0)) {
+            self.shedding.admit_watch()?;
+        }
         let permit = {
             let (group, resource) = (&*target.resource.group, &*target.resource.plural);
-            self.stream_permit(&Streaming { verb: "WATCH", group, resource, subresource: "" })?
+            self.stream_permit(&Streaming { verb: "WATCH", group, resource, subresource: "" }).await?
         };
         let content_type = match presenter.format {
             Format::Protobuf => PROTOBUF_STREAM,
@@ -166,6 +172,7 @@ impl Api {
             world: self.pipeline.world().clone(),
             end: Instant::now() + lifetime,
             stopping: self.stopping.clone(),
+            shed: self.shedding.watches(),
             started: false,
             defined,
         };
@@ -234,7 +241,7 @@ impl Watcher {
         barque_faults::reach(Place::WatchStart);
         // These outlast the rounds, so that no event pays for registering them anew.
         let mut alarm = pin!(sleep_until(self.next_alarm()));
-        let mut stopped = pin!(self.stopping.clone().cancelled_owned());
+        let mut stopped = pin!(self.shed.clone().cancelled_owned());
         loop {
             if self.generation.has_changed().unwrap_or(true) {
                 // The state was replaced under this watch: its history is
@@ -254,7 +261,7 @@ impl Watcher {
                 self.event(&event).await?;
             }
             after = self.lookout.pass_over(complete);
-            if self.is_over() {
+            if self.is_over() || self.shed.is_cancelled() {
                 return self.farewell(after).await;
             }
             if !caught_up {

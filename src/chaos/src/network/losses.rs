@@ -23,11 +23,6 @@ fn loss(from: &str, to: &str, fate: Fate) -> Loss {
     Loss { from: from.to_owned(), to: to.to_owned(), fate }
 }
 
-/// Nothing gets from one to the other.
-pub fn one_way(from: &str, to: &str) -> Vec<Loss> {
-    vec![loss(from, to, ALL)]
-}
-
 /// Two groups hear nothing of each other.
 pub fn apart(ones: &[String], others: &[String]) -> Vec<Loss> {
     let pairs =

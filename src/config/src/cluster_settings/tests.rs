@@ -118,21 +118,21 @@ mod later_options {
         let new = ClusterSettings::for_new_cluster();
         new.check().unwrap();
         assert_eq!(effective(&new, json!({})).1, Extensions::for_new_cluster());
-        assert_eq!(effective(&ClusterSettings::default(), json!({})).1.example, None);
+        assert_eq!(effective(&ClusterSettings::default(), json!({})).1.rebalance, None);
         let (unset, chosen) = (json!(Extensions::default()), json!(Extensions::for_new_cluster()));
         for (option, value) in chosen.as_object().unwrap() {
             assert!(*value == unset[option] || unset[option].is_null(), "{option} must be an Option");
         }
-        let (_, extensions, overridden) = effective(&new, json!({"example": false}));
-        assert_eq!((extensions.example, overridden), (Some(false), vec!["failover.example".to_owned()]));
-        assert_eq!(extensions.document(&json!({})), json!({"failover": {"example": false}}));
+        let (_, extensions, overridden) = effective(&new, json!({"rebalance": false}));
+        assert_eq!((extensions.rebalance, overridden), (Some(false), vec!["failover.rebalance".to_owned()]));
+        assert_eq!(extensions.document(&json!({})), json!({"failover": {"rebalance": false}}));
     }
 
     #[test]
     fn the_cluster_holds_and_compares_a_later_section() {
         let settings = ClusterSettings::chosen_in(&json!({"exampleSection": {"enabled": true}}));
         settings.check().unwrap();
-        let (config, extensions, _) = effective(&settings, json!({"example": true}));
+        let (config, extensions, _) = effective(&settings, json!({"rebalance": true}));
         let mut differing = digests_extended(&config, &extensions);
         differing.retain(|section, digest| digests(&config).get(section) != Some(digest));
         assert_eq!(differing.keys().collect::<Vec<_>>(), ["exampleSection", "failover"]);

@@ -8,8 +8,8 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_runtime::{Outline, Snapshot};
 
 use super::outage::is_isolated;
-use super::zones::{Zones, most_are_unfit, zone_of};
-use super::{NodeLifecycleOptions, all_nodes, ready, unfit_cause};
+use super::zones::{Zones, most_are_unfit};
+use super::{NodeLifecycleOptions, all_nodes, gives_up, node_taints, ready, unfit_cause};
 use crate::indexes::Typed;
 use crate::owners::controller_of;
 use crate::pods;
@@ -20,7 +20,7 @@ use crate::pods;
 pub enum Brake {
     /// No node is ready.
     AllAway,
-    /// Most nodes of the cluster and of the zone are not ready.
+    /// Most nodes of the zone are not ready, and are not known to be dead.
     Zone,
     /// Most nodes of the cluster are not ready.
     MostAway,
@@ -34,7 +34,7 @@ impl fmt::Display for Brake {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::AllAway => "no Pod is evicted while no node is ready",
-            Self::Zone => "no Pod is evicted while most nodes of its zone and of the cluster are not ready",
+            Self::Zone => "most nodes of the zone are not ready, and their machines are not known to be dead",
             Self::MostAway => "Pods wait for their toleration (5 min by default) while most nodes are not ready",
             Self::MastersIsolated => {
                 "Pods wait for their toleration (5 min by default) while only the masters' own machines are heard"
@@ -86,7 +86,11 @@ fn by_node(snapshot: &Snapshot, lost: &BTreeSet<&str>) -> BTreeMap<String, Brake
         |silent: bool| nodes.iter().filter(|it| is_silent(it) == silent).map(|it| &it.record).collect::<Vec<_>>();
     let (is_cut_off, are_unfit) = (is_isolated(snapshot, &records(false), &records(true)), most_are_unfit(&nodes));
     let brake = |node: &Typed<Node>| {
-        if is_ready(node) || zones.allows_replacement() {
+        // Only the leader knows which machines are down, and it taints those within seconds.
+        let is_tainted = node_taints(&node.value).iter().any(gives_up);
+        if !is_ready(node) && !is_tainted && zones.brakes(&node.value, is_lost(node)) {
+            Some(Brake::Zone)
+        } else if is_ready(node) || zones.allows_replacement() {
             if is_silent(node) {
                 is_cut_off.then_some(Brake::MastersIsolated)
             } else {
@@ -94,8 +98,6 @@ fn by_node(snapshot: &Snapshot, lost: &BTreeSet<&str>) -> BTreeMap<String, Brake
             }
         } else if zones.all_disrupted() {
             Some(Brake::AllAway)
-        } else if zones.pause(&zone_of(&node.value)).is_none() {
-            Some(Brake::Zone)
         } else {
             Some(Brake::MostAway)
         }

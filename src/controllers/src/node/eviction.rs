@@ -150,7 +150,9 @@ impl TaintEvictionController {
         if silent && ears.hear(&node.value) != Hearing::Silent {
             return true;
         }
-        self.zones(&context.snapshot).pause(&zone_of(&node.value)).is_none()
+        let zones = self.zones(&context.snapshot);
+        let is_braked = zones.brakes(&node.value, self.liveness.is_down(&node.record.key().object.name));
+        zones.pause(&zone_of(&node.value), is_braked).is_none()
     }
 
     /// Judging them takes all nodes, and each that was given up asks in every period

@@ -212,8 +212,10 @@ impl NodeLifecycleController {
         let mut writes = Vec::new();
         let mut given_up = self.given_up.lock();
         for (zone, mut candidates) in candidates {
-            let Some(mut pause) = zones.pause(&zone) else { continue };
             let is_down = |node: &&Typed<Node>| self.liveness.is_down(&node.record.key().object.name);
+            let is_braked = candidates.iter().all(|node| zones.brakes(&node.value, is_down(node)));
+            candidates.retain(|node| is_braked || !zones.brakes(&node.value, is_down(node)));
+            let Some(mut pause) = zones.pause(&zone, is_braked) else { continue };
             if self.options.replace_after.is_some() && zones.allows_replacement() && candidates.iter().any(is_down) {
                 candidates.retain(is_down);
                 pause = pause.min(self.options.monitor_period);

@@ -75,7 +75,7 @@ pub struct NodeLifecycleOptions {
     /// Zones with more nodes are large.
     pub large_zone_nodes: usize,
     /// Part of a zone's nodes from which on it looks as if the zone, and not
-    /// its nodes, had a problem. It counts only while most of the cluster is not ready.
+    /// its nodes, had a problem.
     pub unhealthy_zone_threshold: f64,
     /// Replaceable Pods are evicted once their machine has been down for this long.
     /// With `None`, only tolerations decide.

@@ -1,12 +1,13 @@
 //! Zones and their brakes: how fast nodes of a zone may be given up.
 //!
-//! Unlike upstream, a zone is braked only while most of the cluster is away too. Otherwise the masters are on the
-//! larger side of any partition, and losing most of a zone is no worse than losing all of it.
+//! Unlike upstream's, the brake does not cover dead machines while most of the cluster is ready: the masters are
+//! then on the larger side of any partition, and losing most of a zone is no worse than losing all of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::machine::has_machine;
 use barque_faults::Bug;
 
 use super::{NodeLifecycleOptions, ready, unfit_cause};
@@ -32,7 +33,7 @@ pub fn most_are_unfit(nodes: &[Typed<Node>]) -> bool {
 /// How a zone looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ZoneState {
-    /// Enough of its nodes are ready, or of the cluster's.
+    /// Most nodes are ready.
     Normal,
     /// So many are not that the zone itself seems to have a problem.
     PartialDisruption,
@@ -70,7 +71,7 @@ impl Zones {
         let judge = |good: usize, bad: usize| {
             if good == 0 && bad > 0 {
                 ZoneState::FullDisruption
-            } else if most_are_away && bad > 2 && bad as f64 / (good + bad) as f64 >= options.unhealthy_zone_threshold {
+            } else if bad > 2 && bad as f64 / (good + bad) as f64 >= options.unhealthy_zone_threshold {
                 ZoneState::PartialDisruption
             } else {
                 ZoneState::Normal
@@ -97,17 +98,23 @@ impl Zones {
         !self.most_are_away
     }
 
+    /// Whether its zone's brake covers a node that is not ready. One without a machine counts as down.
+    pub fn brakes(&self, node: &Node, is_down: bool) -> bool {
+        self.zones.get(&zone_of(node)).is_some_and(|(state, _)| *state == ZoneState::PartialDisruption)
+            && (self.most_are_away || !is_down && has_machine(node))
+    }
+
     /// Least time between two nodes of a zone that are given up; `None` if
     /// none may be.
-    pub fn pause(&self, zone: &ZoneName) -> Option<Duration> {
+    pub fn pause(&self, zone: &ZoneName, is_braked: bool) -> Option<Duration> {
         if self.all_disrupted() {
             return None;
         }
-        let (state, size) = self.zones.get(zone)?;
-        let rate = match state {
-            ZoneState::Normal | ZoneState::FullDisruption => self.eviction_rate,
-            ZoneState::PartialDisruption if *size > self.large_zone_nodes => self.secondary_eviction_rate,
-            ZoneState::PartialDisruption => 0.0,
+        let (_, size) = self.zones.get(zone)?;
+        let rate = match (is_braked, *size > self.large_zone_nodes) {
+            (false, _) => self.eviction_rate,
+            (true, true) => self.secondary_eviction_rate,
+            (true, false) => 0.0,
         };
         (rate > 0.0).then(|| Duration::from_secs_f64(1.0 / rate))
     }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetSpec, ReplicaSetStatus};
 use barque_api::k8s_openapi::api::core::v1::ReplicationController;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, OwnerReference, Time};
+use barque_api::pod_move::REPLACES;
 use barque_api::{Object, StatusError};
 use barque_runtime::{
     Aftermath, Batch, Controller, Event, EventSource, EventType, ObjectName, OnFailure, Outline, Picture, Planned,
@@ -31,8 +32,6 @@ pub use rank::least_useful_first;
 
 const REPLICA_SETS: &str = "replicasets.apps";
 const CONTROLLERS: &str = "replicationcontrollers";
-/// The label of the extra Pod of a move, with the UID of the Pod that it replaces. See `docs/rfd/0024-moving-pods.md`.
-const REPLACES: &str = "barque.dev/replaces";
 /// Most Pods that one pass creates or deletes.
 const BURST: usize = 500;
 /// Creations of the first batch of a set that has made a [`BURST`] of Pods and

@@ -98,7 +98,7 @@ pub async fn run(args: &Options, connection: &RemoteArgs, output: &dyn Reporter)
     let status = upgrade.api.healthy().await?.cluster;
     upgrade.inspect(&goal, &status).await?;
     let restarts = upgrade.restarts(&goal, status.leader.as_deref())?;
-    if status.tolerates == 0 && restarts.iter().any(|(index, _)| upgrade.members[*index].service.kind == Kind::Master) {
+    if status.voters < 3 && restarts.iter().any(|(index, _)| upgrade.members[*index].service.kind == Kind::Master) {
         output.note("With fewer than three voters, the API pauses while a master restarts");
     }
     if restarts.is_empty() {

@@ -20,6 +20,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The follower lease under packet loss. It outlasts three TCP retransmission timeouts
 /// in a row: 200, 400 and 800 ms.
 const LOSSY_LEASE: Duration = Duration::from_millis(1500);
+/// A change of the leader may take this long even where elections are quick: machines pause.
+const MIN_LEADER_CHANGE: Duration = Duration::from_secs(3);
 
 /// The latency of one peer, or of a quorum. Zero where nothing was measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -143,6 +145,12 @@ impl Timeouts {
     pub fn election(&self, failed: u32, jitter: f64) -> Duration {
         let back_off = |base: Duration| Backoff::new(base, MAX_BACKOFF / 2).delay(failed.min(MAX_DOUBLINGS)).max(base);
         back_off(self.durable(self.election_min)) + back_off(self.spread().max(self.sync)).mul_f64(jitter)
+    }
+
+    /// From the last message of a leader to the first of its successor, with one split vote.
+    pub fn leader_change(&self) -> Duration {
+        let elections = self.election(0, 1.0) + self.election(1, 1.0);
+        MIN_LEADER_CHANGE.max(self.lossy_lease() + self.pre_vote(1.0) + elections)
     }
 
     fn spread(&self) -> Duration {

@@ -42,6 +42,8 @@ use crate::types::{Entry, LogId, TypeConfig, term_of};
 const GROUP_BYTES: usize = 8 << 20;
 /// Housekeeping when nothing happens.
 const IDLE: Duration = Duration::from_millis(200);
+/// Between two probes of the disk while nothing else is written.
+const PROBE_PERIOD: Duration = Duration::from_secs(2);
 /// Between two syncs of the tail marker.
 const MARKER_SYNC_INTERVAL: Duration = Duration::from_millis(200);
 /// Between two attempts while the disk is full.
@@ -156,6 +158,7 @@ pub(crate) fn start(shared: Arc<LogShared>, tail: Tail) -> io::Result<Handle> {
         written_commit: None,
         failed: None,
         looked: None,
+        written_at: Instant::now(),
         stopping: false,
     };
     let thread = std::thread::Builder::new().name("log-flusher".to_owned()).spawn(move || flusher.run())?;
@@ -175,6 +178,8 @@ struct Flusher {
     failed: Option<String>,
     /// When it last looked at the disk's space.
     looked: Option<Instant>,
+    /// When the last write or probe ended.
+    written_at: Instant,
     stopping: bool,
 }
 
@@ -192,7 +197,7 @@ impl Flusher {
     fn run(mut self) {
         loop {
             // Once all is noted as committed, nothing is to be noted before the next entry.
-            let idle = if self.written_commit == self.shared.last() { Duration::MAX } else { IDLE };
+            let idle = if self.written_commit == self.shared.last() { PROBE_PERIOD } else { IDLE };
             let first = match self.queue.recv_timeout(idle) {
                 Ok(command) => Some(command),
                 Err(RecvTimeoutError::Timeout) => None,
@@ -208,6 +213,8 @@ impl Flusher {
                 self.flush(group);
             } else if self.shared.committed() != self.written_commit {
                 self.flush(Group::default());
+            } else if self.written_at.elapsed() >= PROBE_PERIOD {
+                self.probe();
             }
             if self.stopping {
                 return;
@@ -288,13 +295,16 @@ impl Flusher {
         if group.sync {
             METRICS.synced(began.elapsed(), group.done.len());
         }
-        self.shared.write_ended(group.sync && result.is_ok());
+        self.end_write(group.sync, &result);
         if result.is_ok() {
             self.written_commit = commit;
             self.shared.synced(self.mark.next_index);
+            // The disk may begin to hang here too.
+            self.shared.write_began();
             if let Err(error) = self.tail.write(self.mark) {
                 warn!(%error, "cannot write the log's tail marker");
             }
+            self.shared.write_ended(false);
             barque_faults::reach(Place::LogMark);
             // A full channel means that a sync is due anyway.
             let _ = self.marker_dirty.try_send(());
@@ -302,6 +312,22 @@ impl Flusher {
             self.failed.get_or_insert_with(|| error.to_string());
         }
         complete(group.done, &result);
+    }
+
+    /// An idle master would not notice that its disk hangs or fails. The marker is written in place, so this needs no room.
+    fn probe(&mut self) {
+        self.shared.write_began();
+        let result = self.failed.clone().map_or_else(|| self.tail.rewrite(), |failure| Err(io::Error::other(failure)));
+        if let (Err(error), false) = (&result, self.shared.has_failed()) {
+            error!(%error, "the log's disk cannot be written");
+        }
+        self.end_write(false, &result);
+    }
+
+    fn end_write(&mut self, was_sync: bool, result: &io::Result<()>) {
+        self.written_at = Instant::now();
+        self.shared.write_ended(was_sync && result.is_ok());
+        self.shared.last_write_failed.store(result.is_err(), Ordering::Relaxed);
     }
 
     fn write(&mut self, group: &Group) -> io::Result<()> {

@@ -84,6 +84,7 @@ pub(crate) struct LogShared {
     append_bytes: usize,
     stopping: AtomicBool,
     writing_since: Mutex<Option<Instant>>,
+    last_write_failed: AtomicBool,
     syncs: Smoothed,
     closed: CancellationToken,
 }
@@ -177,6 +178,11 @@ impl LogShared {
     /// How long synced writes take.
     pub fn sync_time(&self) -> Option<Measured> {
         self.syncs.get()
+    }
+
+    /// Whether the last write, or probe of the disk, has failed.
+    pub fn has_failed(&self) -> bool {
+        self.last_write_failed.load(Ordering::Relaxed)
     }
 
     /// For how long the write under way has been under way.
@@ -312,6 +318,7 @@ impl LogStore {
             append_bytes: bounds.append_bytes,
             stopping: AtomicBool::new(false),
             writing_since: Mutex::new(None),
+            last_write_failed: AtomicBool::new(false),
             syncs: Smoothed::default(),
             closed: CancellationToken::new(),
         });

@@ -105,8 +105,13 @@ impl Tail {
     pub fn lower(&mut self, mark: TailMark) -> io::Result<()> {
         self.write(mark)?;
         self.file.sync_data()?;
+        self.rewrite()
+    }
+
+    /// Writes the mark to the older slot as well, and syncs it.
+    pub(crate) fn rewrite(&mut self) -> io::Result<()> {
         let sequence = self.sequence + 1;
-        self.file.write_all_at(&encode(sequence, mark), SLOT_OFFSETS[(sequence % 2) as usize])?;
+        self.file.write_all_at(&encode(sequence, self.mark), SLOT_OFFSETS[(sequence % 2) as usize])?;
         self.sequence = sequence;
         self.file.sync_data()
     }

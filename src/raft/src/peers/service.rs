@@ -109,6 +109,7 @@ fn may_follow(core: &Arc<Core>, sender: MasterId, rpc: &AppendEntriesRequest<C>)
     if core.log.vote() == Some(rpc.vote) {
         let now = Instant::now();
         *core.followed.lock() = Some(now);
+        core.contact.lock().hear(now);
         core.election.lock().regularity.note_message(now, rpc.vote, core.timings.heartbeat);
         core.write_gaps.lock().contact(rpc.vote.leader_id.term, now);
     }
@@ -453,6 +454,7 @@ impl Peers for PeerService {
         let digests = digests.map(|(log_index, digest)| StateDigest { log_index, digest }).collect();
         let mut response = Response::new(self.core.describe().reply(&self.core.cluster_id, digests));
         self.core.sign_description(response.metadata_mut());
+        self.core.send_verdict(response.metadata_mut());
         if self.core.beginning.is_rebuilt() || self.core.epoch > Epoch::default() {
             response.metadata_mut().insert(BOOTSTRAPPED, MetadataValue::from_static("1"));
         }

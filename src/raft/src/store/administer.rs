@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 
 use crate::error::chain;
+use crate::fitness::survey::Survey;
 use crate::options::Member;
 use crate::peers::network::{content, envelope};
 use crate::store::register::{Stage, rows};
@@ -120,6 +121,19 @@ pub(crate) fn judge_removal(members: &[MemberStatus], id: MasterId) -> Result<()
         )));
     }
     Ok(())
+}
+
+/// Judges the removal of a voter by the disks and links of the rest.
+fn judge_fitness(survey: &Survey, id: MasterId) -> Result<(), Objection> {
+    let mut rest = survey.clone();
+    rest.members.retain(|it| it.member.id != id);
+    let unfit = rest.members.iter().filter_map(|it| Some((&it.member.name, rest.verdicts.get(&it.member.id)?)));
+    let mut faults: Vec<String> = unfit.map(|(name, why)| format!("{name} is unfit, because {why}")).collect();
+    faults.extend(rest.cut_links().iter().map(|(a, b)| format!("the link between {a} and {b} is down")));
+    if faults.is_empty() || rest.survives(|_| false) {
+        return Ok(());
+    }
+    Err(Objection::Unsafe(format!("the remaining voters would have no quorum: {}", faults.join("; "))))
 }
 
 /// Judges a new member, of whose id the records say how far it is. It may be a
@@ -437,7 +451,11 @@ impl Core {
                 None => Err(MembershipError::NotFound(format!("there is no member with the id {id}"))),
             };
         }
-        match judge_removal(&status.members, id) {
+        let mut judgement = judge_removal(&status.members, id);
+        if judgement.is_ok() && find(&status, id)?.voter {
+            judgement = judge_fitness(&self.survey().await, id);
+        }
+        match judgement {
             Ok(()) => {}
             Err(Objection::Unsafe(why)) if force => warn!(%id, reason = why, "a removal was forced"),
             Err(Objection::Unsafe(why)) => return Err(MembershipError::Unsafe(why)),
@@ -482,7 +500,12 @@ impl Core {
         if to == self.id {
             return Ok(());
         }
-        self.wait_until_clear(|status| Ok(cannot_lead(find(status, to)?)), deadline).await?;
+        let obstacle = |status: &Status| {
+            let member = find(status, to)?;
+            let unfit = self.observed.unfit(to).filter(|why| why.is_of_disk());
+            Ok(unfit.map(|why| format!("{} is unfit: {why}", member.member.name)).or_else(|| cannot_lead(member)))
+        };
+        self.wait_until_clear(obstacle, deadline).await?;
         let leads = self.hand_to(to, MAX_WAIT).await?;
         if leads == to { Ok(()) } else { refused(format!("master {leads} won the election instead of master {to}")) }
     }

@@ -12,9 +12,11 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
+use tonic::metadata::MetadataMap;
 use tracing::error;
 
 use crate::epoch::Epoch;
+use crate::fitness::{self, verdict::Unfit};
 use crate::measure::{Measured, Smoothed};
 use crate::store::Core;
 use crate::store::beginning::Stage;
@@ -195,17 +197,28 @@ pub(crate) struct Observed(Mutex<BTreeMap<MasterId, Peer>>);
 struct Peer {
     told: Option<(Description, Instant)>,
     round_trip: Arc<Smoothed>,
+    unfit: Option<Unfit>,
+    /// Its synced index while that is below the committed one, and since when it has been there.
+    unsynced: Option<(u64, Instant)>,
 }
 
 impl Observed {
-    fn note(&self, peer: MasterId, took: Duration, told: Description) {
+    fn note(&self, peer: MasterId, took: Duration, told: Description, headers: &MetadataMap) {
         let mut peers = self.0.lock();
         let entry = peers.entry(peer).or_default();
         // Requests that waited through one pause are one sample.
         if entry.round_trip.get().is_none_or(|previous| previous.age >= took) {
             entry.round_trip.note(took);
         }
+        let behind = told.acknowledged.get(&peer).copied().filter(|synced| *synced < told.next_committed_index);
+        entry.unsynced = behind.map(|at| entry.unsynced.filter(|old| old.0 == at).unwrap_or((at, Instant::now())));
+        entry.unfit = fitness::of_peer(headers, &told, entry.unsynced.map_or(Duration::ZERO, |it| it.1.elapsed()));
         entry.told = Some((told, Instant::now()));
+    }
+
+    /// A peer's last verdict.
+    pub fn unfit(&self, peer: MasterId) -> Option<Unfit> {
+        self.0.lock().get(&peer)?.unfit
     }
 
     fn retain(&self, members: &[MasterId]) {
@@ -309,7 +322,8 @@ impl Core {
         match timeout(link.timeouts().request(ANSWER_TIMEOUT), client.describe(DescribeRequest {})).await {
             Ok(Ok(reply)) => {
                 self.guard.note_description(&link, reply.metadata());
-                let (took, told) = (began.elapsed(), Description::of(reply.into_inner()));
+                let (headers, reply, _) = reply.into_parts();
+                let (took, told) = (began.elapsed(), Description::of(reply));
                 link.latency.note_round_trip(began, began + took);
                 link.latency.note_sync(told.sync.unwrap_or_default());
                 self.beginning.told(peer, told.stage, told.next_log_index);
@@ -317,7 +331,7 @@ impl Core {
                     self.compare_acknowledged(*next);
                 }
                 // Whoever finds that the peer has told something relies on the above.
-                self.observed.note(peer, took, told.clone());
+                self.observed.note(peer, took, told.clone(), &headers);
                 let same = Epoch::of(told.term.0) == self.epoch;
                 let known = |id: &MasterId| same && self.membership_node(*id).is_some() && *id != self.id;
                 self.remember_acknowledged(

@@ -14,8 +14,6 @@ use crate::store::status::majority;
 /// Longer than an ordinary bootstrap takes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
-/// A write to the log that takes longer counts as stalled.
-const STALLED_WRITE: Duration = Duration::from_secs(10);
 
 const RECOVER: &str = "stop the master with the newest data and run `barque recover` there";
 
@@ -36,21 +34,13 @@ impl Core {
     /// See `Store::diagnosis`.
     pub(crate) fn diagnosis(&self) -> Option<String> {
         if self.beginning.stage() != Stage::Blank {
-            return self.doubt().or_else(|| self.lost_quorum()).or_else(|| self.stalled_log());
+            return self.doubt().or_else(|| self.lost_quorum());
         }
         let obstacle = self.beginning.obstacle.lock().as_ref().map(ToString::to_string);
         let obstacle = obstacle.as_deref().unwrap_or("no leader has admitted it yet");
         Some(format!(
             "this master has no data and waits: {obstacle}; if a majority of the voters lost their data, {RECOVER}"
         ))
-    }
-
-    /// A follower applies committed entries before it has synced them, and gets some more
-    /// with each new stream. So it can look up to date while most of its requests stall.
-    fn stalled_log(&self) -> Option<String> {
-        let is_behind = self.log.committed().is_some_and(|id| id.index >= self.log.synced_next());
-        (is_behind && self.log.writing_for() > STALLED_WRITE)
-            .then(|| "this master lags behind: its log cannot be written; check its disk and free space".to_owned())
     }
 
     fn lost_quorum(&self) -> Option<String> {

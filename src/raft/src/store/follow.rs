@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
+use crate::fitness::verdict::Unfit;
 use crate::log::Growth;
 use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
@@ -205,7 +206,9 @@ pub(crate) async fn leave_bad_disk(core: Arc<Core>) {
             // Only to those whose disks are known to have room: the others' may be
             // as full, and a leader that hands over serves no reads meanwhile.
             heirs_with_room(&core).await
-        } else if leads && core.log.writing_for() > core.timings.slow_disk {
+        } else if leads
+            && (core.log.writing_for() > core.timings.slow_disk || core.unfit().is_some_and(Unfit::is_of_disk))
+        {
             core.heirs()
         } else {
             Vec::new()

@@ -53,6 +53,9 @@ use crate::duplicate::{self, Duplicate};
 use crate::election::timer::ElectionTimer;
 use crate::epoch::Epoch;
 use crate::error::{OpenError, chain};
+use crate::fitness::contact::Contact;
+use crate::fitness::survey::Survey;
+use crate::fitness::verdict::Unfit;
 use crate::log::{LogShared, LogStore};
 use crate::metrics::{self, Changes, LeaderChange, METRICS};
 use crate::options::{Bounds, Member, Options, Placement, Timings, staggered};
@@ -69,7 +72,7 @@ use crate::store::beginning::{Beginning, Stage, older_copy};
 use crate::store::describe::{Description, Observed};
 use crate::store::propose::Queue;
 use crate::store::reads::Rounds;
-use crate::store::status::Status;
+use crate::store::status::{MemberStatus, Status};
 use crate::store::witness::Heard;
 use crate::types::{Raft, TypeConfig};
 use crate::write_gaps::WriteGaps;
@@ -203,6 +206,8 @@ pub(crate) struct Core {
     pub heard: Heard,
     /// The same for the one that this master follows: a former one does not count.
     pub followed: Mutex<Option<Instant>>,
+    /// When it was last in sync with a quorum.
+    pub contact: Mutex<Contact>,
     /// Read it through [`Core::election_timer`].
     pub election: Mutex<ElectionTimer>,
     /// Cancelled when this master learns that it was removed.
@@ -246,7 +251,9 @@ impl Core {
     pub fn heirs(&self) -> Vec<MasterId> {
         let mut heirs = self.status().members;
         heirs.retain(|m| m.may_lead() && m.member.id != self.id);
-        heirs.sort_by_key(|m| m.lag.unwrap_or(u64::MAX));
+        heirs.retain(|m| !self.observed.unfit(m.member.id).is_some_and(Unfit::is_of_disk));
+        // Another verdict may date from before the last election.
+        heirs.sort_by_cached_key(|m| (self.observed.unfit(m.member.id).is_some(), m.lag.unwrap_or(u64::MAX)));
         heirs.into_iter().map(|m| m.member.id).collect()
     }
 }
@@ -393,6 +400,7 @@ impl RaftStore {
             acknowledged: Mutex::default(),
             heard: Heard::default(),
             followed: Mutex::default(),
+            contact: Mutex::default(),
             expelled: CancellationToken::new(),
             condemned: CancellationToken::new(),
             panicked: CancellationToken::new(),
@@ -546,6 +554,35 @@ impl RaftStore {
         let mut told = self.core.observed.fresh();
         told.insert(self.core.id, self.core.describe());
         told
+    }
+
+    /// Why this master is unfit; `None` if it is fit.
+    #[must_use]
+    pub fn unfit(&self) -> Option<Unfit> {
+        self.core.unfit()
+    }
+
+    /// Asks all members for their fitness and their links.
+    pub async fn survey(&self) -> Survey {
+        self.core.survey().await
+    }
+
+    /// The same, and a voter is fit only if it soon syncs all that is committed. After a
+    /// write, this finds a disk that has only just begun to hang.
+    pub async fn synced_survey(&self) -> Survey {
+        self.core.synced_survey().await
+    }
+
+    /// What members reported within the last seconds: nobody is asked.
+    #[must_use]
+    pub fn recent_survey(&self) -> Survey {
+        self.core.recent_survey()
+    }
+
+    /// The members, of which only those count as connected that clients should be sent to.
+    #[must_use]
+    pub fn serving_members(&self) -> Vec<MemberStatus> {
+        self.core.serving_members()
     }
 
     /// The copies of members that tried to start within the last minute.

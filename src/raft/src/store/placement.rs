@@ -22,7 +22,7 @@ pub(crate) struct Facts {
     pub id: MasterId,
     pub zone: String,
     pub witness: bool,
-    /// Connected, nearly caught up, with room on its disk.
+    /// Fit, nearly caught up, with room on its disk.
     pub able: bool,
     /// Voters that it reaches, itself included.
     pub reach: usize,

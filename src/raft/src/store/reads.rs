@@ -130,6 +130,7 @@ pub(crate) async fn run(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) {
         let trace = waiting.iter().find_map(|reader| reader.trace);
         tokio::spawn(async move {
             barque_faults::reach(Place::ReadRound);
+            core.contact.lock().begin_read(Instant::now());
             let asked = core.leadership.borrow().leader;
             let mut watched = core.leadership.subscribe();
             let index = tokio::select! {
@@ -147,6 +148,7 @@ pub(crate) async fn run(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) {
                 Some(next) => core.wait_applied(next, Instant::now() + CATCH_UP).await,
                 None => false,
             };
+            core.contact.lock().end_read(Instant::now(), is_fresh);
             for reader in waiting {
                 // It may have given up.
                 let _ = reader.answer.send(is_fresh);

@@ -11,6 +11,7 @@ use barque_store::{MasterId, Term};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::fitness::verdict::Unfit;
 use crate::measure::Measured;
 use crate::options::Member;
 use crate::store::Core;
@@ -169,7 +170,8 @@ impl Core {
         let told = self.observed.fresh();
         // It would not use its vote yet.
         let is_complete = |id: MasterId| told.get(&id).is_none_or(|told| told.stage != Stage::Incomplete);
-        let has_caught_up = |m: &MemberStatus| m.connected && m.lag.is_some_and(|lag| lag <= CAUGHT_UP);
+        let can_write = |m: &MemberStatus| !self.observed.unfit(m.member.id).is_some_and(Unfit::is_of_disk);
+        let has_caught_up = |m: &MemberStatus| m.connected && can_write(m) && m.lag.is_some_and(|lag| lag <= CAUGHT_UP);
         let ready = waiting.find(|m| m.member.role.votes() && has_caught_up(m) && is_complete(m.member.id));
         let Some(member) = ready else { return };
         match self.administer(Order::Promote { id: member.member.id }, WAIT).await {
@@ -227,6 +229,7 @@ impl Core {
                 zone: member.member.zone.clone(),
                 witness: member.member.role == MemberRole::Witness,
                 able: member.connected
+                    && self.observed.unfit(id).is_none()
                     && member.lag.is_some_and(|lag| lag <= enough)
                     && described.is_some_and(|told| !told.disk_low),
                 reach: described.map_or(0, |told| told.reaches.iter().filter(|peer| voters.contains(peer)).count()),

@@ -47,6 +47,10 @@ pub(crate) async fn run(core: Arc<Core>) {
             if let Some(at) = acknowledged.and_then(|at| now.checked_sub(at.elapsed())) {
                 let term = core.vote().leader_id.term;
                 core.write_gaps.lock().contact(term, at);
+                core.contact.lock().hear(at);
+            }
+            if is_sole_voter {
+                core.contact.lock().hear(now);
             }
             let sends = is_sole_voter || quorum.sends(now, acknowledged, &timeouts);
             for (_, link) in core.links.all() {

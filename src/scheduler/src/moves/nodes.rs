@@ -8,6 +8,7 @@ use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::{Node, Taint};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::UNFIT;
 use barque_runtime::fencing::is_ready;
 use barque_runtime::{Record, Snapshot, Write, WriteKind};
 use serde_json::json;
@@ -28,6 +29,11 @@ const FAILED_STARTS: &str = "failed-starts";
 /// The taint that ranks a node last. Its value is the cause, and its time that of the last failure.
 pub fn penalty(node: &Node) -> Option<&Taint> {
     node.spec.as_ref()?.taints.as_ref()?.iter().find(|it| is_penalty(it))
+}
+
+fn runs_pods(record: &Record, node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    is_ready(record) && !conditions.any(|it| it.type_ == UNFIT && it.status == "True")
 }
 
 fn is_penalty(taint: &Taint) -> bool {
@@ -83,13 +89,13 @@ impl Nodes {
         let nodes: Vec<_> =
             snapshot.list("nodes", None).filter_map(|it| Some((it, it.typed::<Node>().ok()?))).collect();
         // What hits most nodes at once is not their fault.
-        let is_outage = nodes.iter().filter(|(record, _)| !is_ready(record)).count() * 2 > nodes.len();
+        let is_outage = nodes.iter().filter(|(record, node)| !runs_pods(record, node)).count() * 2 > nodes.len();
         let mut penalized = nodes.iter().filter(|(_, node)| penalty(node).is_some()).count();
         let (mut before, mut writes) = (std::mem::take(self).all, Vec::new());
         for (record, node) in &nodes {
             let (name, taint) = (&record.key().object.name, penalty(node));
             let mut history = before.remove(name).unwrap_or_default();
-            let was_ready = std::mem::replace(&mut history.is_ready, is_ready(record));
+            let was_ready = std::mem::replace(&mut history.is_ready, runs_pods(record, node));
             if was_ready && !history.is_ready && !is_outage {
                 history.losses.insert(0, at);
                 history.losses.truncate(FLAPS);

@@ -23,6 +23,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_hour
 const AVOID: Backoff = Backoff::new(Duration::from_mins(5), Duration::from_hours(6));
 /// After a search that found no node.
 const SEARCH_PAUSE: Duration = Duration::from_secs(3);
+/// The age from which a stuck Pod is tried on a node for which nothing speaks.
+const GUESS_AFTER: Duration = Duration::from_mins(1);
 /// Moves at a time. Stuck Pods have twice these limits.
 const MAX_MOVES: usize = 16;
 const MAX_MOVES_PER_NAMESPACE: usize = 4;
@@ -202,8 +204,11 @@ impl Planner {
                 let is_open = |node: &str| {
                     self.nodes.is_ready(node) && !closed.contains(node) && !attempts.avoided.contains_key(node)
                 };
+                // Only this node may have lost its way to the registry. One try shows that.
+                let may_guess =
+                    |node: &str| attempts.count == 0 && old.is_older(GUESS_AFTER, now) && self.nodes.is_steady(node);
                 let target = match why {
-                    Some(why) => targets::for_stuck(state, workload, old, *why, is_open),
+                    Some(why) => targets::for_stuck(state, workload, old, *why, is_open, may_guess),
                     None => spread.target(state, old, is_open),
                 };
                 let Some(node) = target else { continue };

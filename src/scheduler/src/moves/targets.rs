@@ -102,13 +102,14 @@ fn is_no_worse(there: &Verdict, here: &Verdict) -> bool {
         && scores.all(|(plugin, (new, old))| new.points >= old.points || !PREFERENCES.contains(plugin))
 }
 
-/// The best node for a stuck Pod, among those where something suggests that it would start.
+/// The best node for a stuck Pod, among those where something suggests that it would start. Otherwise a guess.
 pub fn for_stuck(
     state: &ClusterState,
     workload: &Workload<'_>,
     old: &Replica<'_>,
     why: Stuck,
     is_open: impl Fn(&str) -> bool,
+    may_guess: impl Fn(&str) -> bool,
 ) -> Option<String> {
     let pod = placed(state, old)?;
     let proven: HashSet<&str> = workload.pods.iter().filter(|it| it.is("Ready")).map(Replica::node).collect();
@@ -122,7 +123,8 @@ pub fn for_stuck(
         Stuck::Image | Stuck::Container => proven.contains(node) || has_images(node),
         Stuck::Mount => proven.contains(node),
     };
-    suitable(state, &pod).into_iter().map(|it| it.node).find(|node| is_open(node) && is_promising(node))
+    let open: Vec<String> = suitable(state, &pod).into_iter().map(|it| it.node).filter(|node| is_open(node)).collect();
+    open.iter().find(|node| is_promising(node)).or_else(|| open.iter().find(|node| may_guess(node))).cloned()
 }
 
 /// Counts a surge Pod on its node, for the decisions that follow.

@@ -201,6 +201,16 @@ fn a_stuck_pod_moves_only_to_where_it_may_start() {
 }
 
 #[test]
+fn without_evidence_a_stuck_pod_is_tried_elsewhere_once() {
+    let mut scene = Scene::new(&["a1", "b1"], &["a1"]);
+    scene.set("p0", waiting("ImagePullBackOff"));
+    assert_eq!(scene.after(60), "create on b1");
+    scene.set("new", waiting("ErrImagePull"));
+    assert_eq!(scene.after(1), "delete new");
+    assert_eq!(scene.after(3_600), "");
+}
+
+#[test]
 fn a_failed_mount_is_known_from_its_event() {
     let mut scene = Scene::new(&["a1", "b1", "c1"], &["a1", "c1"]);
     scene.set("p0", waiting("ContainerCreating"));

@@ -8,6 +8,7 @@ use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition, Volume};
 use barque_api::k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use barque_api::k8s_openapi::jiff::Timestamp;
+pub use barque_api::pod_move::REPLACES;
 use barque_api::{Object, clock};
 use barque_runtime::{EventNote, EventType, Outline, Record, Snapshot, twins};
 use serde_json::{Value, json};
@@ -15,8 +16,6 @@ use serde_json::{Value, json};
 use crate::budget::Budget;
 use crate::pod::{MOVE_TO, PodInfo};
 
-/// The label of a surge Pod, with the UID of the Pod that it replaces. The ReplicaSet controller reads it too.
-pub const REPLACES: &str = "barque.dev/replaces";
 /// The annotation by which a workload or Pod opts out.
 const REBALANCE: &str = "barque.dev/rebalance";
 pub const BUDGETS: &str = "poddisruptionbudgets.policy";

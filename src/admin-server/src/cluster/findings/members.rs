@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use barque_admin::findings::{Area, Finding};
 use barque_admin::network::abridged;
 use barque_admin::status::ClusterStatus;
+use barque_raft::{Survey, Unfit};
 use barque_runtime::fencing::is_ready;
-use barque_store::Snapshot;
+use barque_store::{MasterId, Snapshot};
 
 /// Entries that a member may lack without it being a problem.
 const MAX_LAG: u64 = 10_000;
@@ -15,7 +16,7 @@ pub fn silence(name: &str) -> String {
     format!("{name} does not respond")
 }
 
-pub fn of_members(status: &ClusterStatus) -> Vec<Finding> {
+pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |problem: String, remedy: &str| found.push(Finding::new(Area::Masters, problem, remedy));
     let ClusterStatus { voters, reachable, needed, .. } = *status;
@@ -28,9 +29,15 @@ pub fn of_members(status: &ClusterStatus) -> Vec<Finding> {
         );
     } else if status.leader.is_none() {
         add("there is no leader".to_owned(), "wait a few seconds; then check the links and disks of the masters");
+    } else if !survey.survives(|_| false) {
+        add("too few voters are fit and connected: writes may be unavailable".to_owned(), "see the other problems");
     } else if status.tolerates == 0 && voters > 1 {
         add("losing one more voter would lose quorum".to_owned(), "run three or five voters, and keep all of them up");
     }
+    for (a, b) in survey.cut_links() {
+        add(format!("the link between {a} and {b} is down"), "run `barque doctor` on both machines");
+    }
+    let has_quorum = reachable >= needed && status.leader.is_some();
     let newest = status.members.iter().filter_map(|member| member.feature_level).max();
     for member in &status.members {
         let name = &member.name;
@@ -38,6 +45,19 @@ pub fn of_members(status: &ClusterStatus) -> Vec<Finding> {
         if !member.reachable {
             let replace = format!("barque cluster token create --replace {name}");
             add(silence(name), &format!("start it; if it is lost for good, run `{replace}`"));
+        }
+        match survey.unfit(MasterId(member.id)) {
+            // These have other findings.
+            None | Some(Unfit::Unreachable | Unfit::DiskFull) => {}
+            Some(Unfit::OutOfSync) if !has_quorum => {}
+            Some(Unfit::NoData) if !member.voter => {}
+            Some(why) if why.is_of_disk() => {
+                add(
+                    format!("{name} is unfit: {why}"),
+                    &format!("see `dmesg` on {name}, and repair or replace its disk"),
+                );
+            }
+            Some(why) => add(format!("{name} is unfit: {why}"), &log),
         }
         if member.disk_full {
             add(format!("the disk of {name} is full"), "free space in its data directory");

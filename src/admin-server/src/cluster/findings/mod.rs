@@ -5,6 +5,8 @@ mod certificates;
 mod handshakes;
 mod members;
 mod metric;
+mod nodes;
+mod placement;
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use barque_api::StatusError;
 use barque_apiserver::User;
 use barque_backup_service::failures::{self, Step};
 use barque_certificates::renewals::CertificatesPage;
-use barque_raft::{Member, MemberRole};
+use barque_raft::{Member, MemberRole, Survey};
 use barque_store::tables::DecodeError;
 use barque_store::{Store, StoreError, Term};
 use futures::future::join_all;
@@ -50,10 +52,15 @@ fn add(health: &mut Health, area: Area, remedy: &str, problems: impl IntoIterato
 
 impl ClusterPaths {
     /// What this master knows without asking anybody.
-    pub(super) fn quick_findings(&self, status: &ClusterStatus, broken_links: &[BrokenLink]) -> Health {
+    pub(super) fn quick_findings(
+        &self,
+        status: &ClusterStatus,
+        survey: &Survey,
+        broken_links: &[BrokenLink],
+    ) -> Health {
         let (snapshot, mut all) = (self.store.view().snapshot(), Health::default());
         let health = &mut all;
-        health.findings = of_members(status);
+        health.findings = of_members(status, survey);
         add(health, Area::Masters, "see docs/operate/disaster-recovery.md", self.store.diagnosis());
         let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
         let exceeded = exceeded.map(|usage| StoreError::quota_message(usage.used_bytes, usage.quota_bytes));
@@ -74,6 +81,8 @@ impl ClusterPaths {
         let (summary, finding) = members::of_nodes(&snapshot);
         health.summary.insert(Area::Nodes, summary);
         health.findings.extend(finding);
+        health.findings.extend(nodes::findings(&snapshot));
+        placement::add(health, &snapshot, self.world.now());
         health.findings.extend(super::reissue::finding(&snapshot));
         match self.operations.list() {
             Ok(operations) => health.operations = operations,

@@ -53,7 +53,7 @@ impl Api {
         }
         let (group, verb) = (subject.group.as_str(), if asked.verb == "watch" { "WATCH" } else { "CONNECT" });
         let streaming = Streaming { verb, group, resource: &subject.resource, subresource: &subject.subresource };
-        let lease = Lease { permit: self.stream_permit(&streaming)?, stopping: self.stopping.clone() };
+        let lease = Lease { permit: self.stream_permit(&streaming).await?, stopping: self.stopping.clone() };
         match forward(self.pipeline.outbound(), peer.into(), parts, body, &path, headers, lease).await {
             Ok(answer) => Ok(answer),
             Err(error) => Ok(unavailable(&format!("error trying to reach service: {error}"))),

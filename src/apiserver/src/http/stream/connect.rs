@@ -84,14 +84,14 @@ impl Api {
         let options = options(what, &query)?;
         let Heard { object: options, warnings, annotations } =
             self.pipeline.admit_connection(&context, &target, what, &options).await?;
-        let answer = self.begin_stream(what, parts, upgrade, offered, pod, &options);
+        let answer = self.begin_stream(what, parts, upgrade, offered, pod, &options).await;
         let mut response = answer.map_err(|error| error.after_warnings(&warnings))?;
         note(&mut response, &warnings, &annotations);
         Ok(response)
     }
 
     /// Changes the protocol of a connection that was admitted with these options.
-    fn begin_stream(
+    async fn begin_stream(
         &self,
         what: &str,
         mut parts: Parts,
@@ -119,7 +119,7 @@ impl Api {
             }
         };
         let streaming = Streaming { verb: "CONNECT", group: "", resource: "pods", subresource: what };
-        let permit = self.stream_permit(&streaming)?;
+        let permit = self.stream_permit(&streaming).await?;
         let stopping = self.stopping.clone();
         tokio::spawn(async move {
             let _permit = permit;

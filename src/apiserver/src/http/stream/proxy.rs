@@ -88,7 +88,7 @@ impl Api {
         let seen = Place { origin: destination.peer.location.origin(), seen: server_seen(host.as_ref()), prefix };
         let resource = &target.resource.plural;
         let streaming = Streaming { verb: "CONNECT", group: "", resource, subresource: super::PROXY };
-        let lease = Lease { permit: self.stream_permit(&streaming)?, stopping: self.stopping.clone() };
+        let lease = Lease { permit: self.stream_permit(&streaming).await?, stopping: self.stopping.clone() };
         let answer =
             forward(self.pipeline.outbound(), destination, parts, body, &format!("{beyond}{query}"), headers, lease)
                 .await;

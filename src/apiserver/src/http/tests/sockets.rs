@@ -251,25 +251,52 @@ async fn silent_connections_do_not_hold_up_a_stop() {
 
 #[tokio::test]
 async fn idle_connections_do_not_keep_others_out() {
-    let options = ServerOptions { max_connections: 20, ..ServerOptions::default() };
+    let options = ServerOptions { max_connections: 20, header_read_timeout: DEADLINE * 2, ..ServerOptions::default() };
     let server = Server::start(options).await;
     let mut idle = Vec::new();
-    for _ in 0..15 {
+    for _ in 0..25 {
         idle.push(server.connect(None, b"http/1.1").await.expect("connected"));
     }
     assert_eq!(server.ask(Some("jane"), true, "/api/v1/pods").await.0, 200);
-    for _ in 0..10 {
-        // Beyond the limit connections are closed at once.
-        if let Ok(connection) = server.connect(None, b"http/1.1").await {
-            idle.push(connection);
-        }
+    for oldest in &mut idle[..6] {
+        let read = tokio::time::timeout(DEADLINE, oldest.read(&mut [0])).await.expect("it has made room");
+        assert!(!matches!(read, Ok(1)));
     }
-    assert!(idle.len() <= 20, "{}", idle.len());
-    drop(idle);
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    while server.connect(Some("jane"), b"h2").await.is_err() {
-        assert!(tokio::time::Instant::now() < deadline, "the slots were not given back");
-        tokio::task::yield_now().await;
+}
+
+#[tokio::test]
+async fn an_unfit_master_ends_watches_and_connections_and_serves_stale_reads() {
+    let server = Server::start(ServerOptions::default()).await;
+    server.cluster.create("configmaps", config_map("a")).await.expect("created");
+    let open = async |query: &str| {
+        let io = TokioIo::new(server.connect(Some("jane"), b"h2").await.expect("connected"));
+        let (mut sender, connection) =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.expect("HTTP/2");
+        let connection = tokio::spawn(connection);
+        let response = sender.send_request(get(&format!("/api/v1/configmaps?{query}"))).await.expect("a response");
+        // The sender is kept, so that only the server can end the connection.
+        tokio::time::timeout(DEADLINE, async move {
+            let status = response.status().as_u16();
+            let body = response.into_body().collect().await.expect("a clean end").to_bytes();
+            let _ = connection.await.expect("no panic");
+            drop(sender);
+            (status, String::from_utf8_lossy(&body).into_owned())
+        })
+    };
+    for _ in 0..2 {
+        let watch = open("watch=1&allowWatchBookmarks=true").await;
+        server.cluster.api.shed_clients("its disk hangs".to_owned(), true);
+        let (status, events) = watch.await.expect("the watch ends");
+        assert!(status == 200 && events.contains("BOOKMARK"), "{events}");
+        for (query, code, text) in [
+            ("watch=1&resourceVersion=1", 429, "its disk hangs"),
+            ("watch=1&resourceVersion=0", 200, "ADDED"),
+            ("resourceVersion=0", 200, "ConfigMapList"),
+        ] {
+            let (status, body) = open(query).await.await.expect("the connection ends");
+            assert!(status == code && body.contains(text), "{query}: {status} {body}");
+        }
+        server.cluster.api.accept_clients();
     }
 }
 

@@ -89,3 +89,16 @@ fn nothing_is_evicted_while_most_nodes_are_unfit_nor_while_they_recover() {
         assert_eq!((evicted(&cluster), holding(&cluster)), (0, brake));
     }
 }
+
+#[test]
+fn the_brake_of_a_zone_covers_machines_unless_they_are_known_to_be_dead() {
+    let mut cluster = running("aaaabbb");
+    for name in NAMES {
+        let conditions =
+            json!([{"type": "Ready", "status": "True"}, {"type": "NetworkUnavailable", "status": "False"}]);
+        cluster.patch_status("nodes", "", name, json!({"conditions": conditions}));
+    }
+    assert_eq!(Brake::after_loss(&cluster.snapshot(), &["n0", "n1", "n2"].into()), None);
+    pass(&mut cluster, 60, &NAMES[3..]);
+    assert_eq!((given_up(&cluster), holding(&cluster)), (0, Some(Brake::Zone)));
+}

@@ -144,7 +144,11 @@ impl Rollout {
             DEPLOYMENTS => {
                 let set = newest();
                 Self {
-                    pods: set.into_iter().flat_map(|set| Pod::owned_by(snapshot, set)).filter(Pod::is_active).collect(),
+                    pods: set
+                        .into_iter()
+                        .flat_map(|set| Pod::owned_by(snapshot, set))
+                        .filter(|pod| pod.is_active() && pod.label(barque_api::pod_move::REPLACES).is_empty())
+                        .collect(),
                     desired: replicas,
                     available: set.and_then(|set| set.object().integer(&["status", "availableReplicas"])).unwrap_or(0),
                     missing: replicas - count("updatedReplicas"),

@@ -1,0 +1,113 @@
+//! The one verdict on a master's fitness, from its log, its disk and its links. Each master judges itself, and
+//! sends the verdict with its description. Readiness, metrics, the status, restarts and leader placement use it.
+
+pub(crate) mod contact;
+pub(crate) mod survey;
+#[cfg(test)]
+mod tests;
+pub(crate) mod verdict;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use barque_store::MasterId;
+use tokio::time::{Instant, sleep};
+use tonic::metadata::MetadataMap;
+
+use self::survey::Survey;
+use self::verdict::{Signs, Unfit};
+use crate::store::Core;
+use crate::store::beginning::Stage;
+use crate::store::describe::Description;
+use crate::store::status::MemberStatus;
+
+/// The header of a description that holds the verdict. Versions up to 0.3.0 send none.
+const HEADER: &str = "barque-unfit";
+/// The longest that a fit master takes for a write to its log.
+const MAX_WRITE: Duration = Duration::from_secs(3);
+/// Between two requests for the members' synced indexes.
+const SYNC_POLL: Duration = Duration::from_millis(50);
+
+/// A peer's verdict. For a version that sends none, it follows from the description, and from
+/// the time for which the peer has synced none of the committed entries that it lacks.
+pub(crate) fn of_peer(headers: &MetadataMap, description: &Description, unsynced_for: Duration) -> Option<Unfit> {
+    if let Some(header) = headers.get(HEADER) {
+        return serde_json::from_slice(header.as_bytes()).unwrap_or(Some(Unfit::Other));
+    }
+    let defect = lacks_data(description.stage).or(description.leader.is_none().then_some(Unfit::OutOfSync));
+    Signs { defect, write_time: unsynced_for, ..Signs::default() }.verdict(MAX_WRITE, Duration::MAX)
+}
+
+fn lacks_data(stage: Stage) -> Option<Unfit> {
+    matches!(stage, Stage::Blank | Stage::Incomplete).then_some(Unfit::NoData)
+}
+
+impl Core {
+    /// Why this master is unfit; `None` if it is fit.
+    pub(crate) fn unfit(&self) -> Option<Unfit> {
+        let defect = lacks_data(self.beginning.stage())
+            .or_else(|| self.doubt().map(|_| Unfit::Untrusted))
+            .or(self.disk.is_exhausted().then_some(Unfit::DiskFull))
+            .or(self.log.has_failed().then_some(Unfit::DiskFailed));
+        // A disk on which each write stalls is not fit between two of them.
+        let recent = self.log.sync_time().filter(|it| it.age <= MAX_WRITE).map_or(Duration::ZERO, |it| it.last);
+        let (silence, reads_failing) = {
+            let (contact, now) = (self.contact.lock(), Instant::now());
+            (contact.silence(now), contact.reads_failing(now))
+        };
+        Signs { defect, write_time: self.log.writing_for().max(recent), silence, reads_failing }
+            .verdict(MAX_WRITE, self.timeouts().leader_change())
+    }
+
+    pub(crate) fn send_verdict(&self, headers: &mut MetadataMap) {
+        headers.insert(HEADER, serde_json::json!(self.unfit()).to_string().parse().expect("the names are ASCII"));
+    }
+
+    /// From what the members reported within the last seconds.
+    pub(crate) fn recent_survey(&self) -> Survey {
+        let mut descriptions = self.observed.fresh();
+        let own = self.describe();
+        descriptions.retain(|id, _| own.reaches.contains(id));
+        descriptions.insert(self.id, own);
+        self.survey_of(descriptions)
+    }
+
+    /// Asks all members.
+    pub(crate) async fn survey(&self) -> Survey {
+        let responses = self.describe_all().await;
+        self.survey_of(responses.into_iter().filter_map(|(id, it)| Some((id, it?))).collect())
+    }
+
+    /// A survey in which a voter is fit only once it has synced all that was committed at the call.
+    pub(crate) async fn synced_survey(&self) -> Survey {
+        let committed = self.describe().next_committed_index;
+        let deadline = Instant::now() + self.timeouts().durable(MAX_WRITE);
+        loop {
+            let mut survey = self.survey().await;
+            let synced = |id: &MasterId| survey.descriptions.values().filter_map(|it| it.acknowledged.get(id)).max();
+            let fit = survey.fit_members().into_iter().filter(|it| it.voter && it.connected).map(|it| it.member.id);
+            let late: Vec<MasterId> = fit.filter(|id| synced(id) < Some(&committed)).collect();
+            if late.is_empty() || Instant::now() >= deadline {
+                survey.verdicts.extend(late.into_iter().map(|id| (id, Unfit::DiskStalled)));
+                return survey;
+            }
+            sleep(SYNC_POLL).await;
+        }
+    }
+
+    /// See [`RaftStore::serving_members`](crate::RaftStore::serving_members).
+    pub(crate) fn serving_members(&self) -> Vec<MemberStatus> {
+        let survey = self.recent_survey();
+        let mut members = survey.members.clone();
+        for it in &mut members {
+            it.connected &= !(survey.verdicts.contains_key(&it.member.id) && survey.may_serve_without(it.member.id));
+        }
+        members
+    }
+
+    fn survey_of(&self, descriptions: BTreeMap<MasterId, Description>) -> Survey {
+        let verdict = |id: MasterId| if id == self.id { self.unfit() } else { self.observed.unfit(id) };
+        let verdicts = descriptions.keys().filter_map(|id| Some((*id, verdict(*id)?))).collect();
+        Survey { members: self.status().members, descriptions, verdicts }
+    }
+}

@@ -1,0 +1,104 @@
+//! What the members' verdicts and links mean for the group. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use barque_store::MasterId;
+
+use super::verdict::Unfit;
+use crate::options::Member;
+use crate::store::describe::Description;
+use crate::store::status::{MemberStatus, majority};
+use crate::types::MemberRole;
+
+/// Bounds the search over all losses. Further voters count as lost.
+const MAX_VOTERS: usize = 11;
+
+/// The fitness of all members and of their links, as one master sees them.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Survey {
+    /// All members.
+    pub members: Vec<MemberStatus>,
+    /// What those that respond say of themselves.
+    pub descriptions: BTreeMap<MasterId, Description>,
+    /// Those among them that are unfit.
+    pub verdicts: BTreeMap<MasterId, Unfit>,
+}
+
+impl Survey {
+    /// One in which all members that respond are fit.
+    pub fn new(members: Vec<MemberStatus>, descriptions: BTreeMap<MasterId, Description>) -> Self {
+        Self { members, descriptions, verdicts: BTreeMap::new() }
+    }
+
+    /// Why a member is unfit; `None` if it is fit.
+    pub fn unfit(&self, id: MasterId) -> Option<Unfit> {
+        if self.descriptions.contains_key(&id) { self.verdicts.get(&id).copied() } else { Some(Unfit::Unreachable) }
+    }
+
+    /// The members, of which only the fit ones count as connected.
+    pub fn fit_members(&self) -> Vec<MemberStatus> {
+        let judged = |it: &MemberStatus| MemberStatus { connected: self.unfit(it.member.id).is_none(), ..it.clone() };
+        self.members.iter().map(judged).collect()
+    }
+
+    /// Whether writes would go on without some members.
+    ///
+    /// One voter that reaches a majority is not enough: its log may be the shortest. So this asks for voters that
+    /// each reach a majority among themselves. The one with the longest log can then be elected.
+    pub fn survives(&self, is_lost: impl Fn(&Member) -> bool) -> bool {
+        let needed = majority(self.voters().count());
+        let mut left: Vec<&Member> = self.fit_voters().filter(|it| !is_lost(it)).collect();
+        while let Some(weak) = left.iter().position(|a| left.iter().filter(|b| self.are_linked(a, b)).count() < needed)
+        {
+            left.swap_remove(weak);
+        }
+        left.iter().any(|it| it.role != MemberRole::Witness)
+    }
+
+    /// How many more voters can fail, whichever they are.
+    pub fn tolerates(&self) -> usize {
+        let fit: Vec<MasterId> = self.fit_voters().map(|it| it.id).take(MAX_VOTERS).collect();
+        let is_fatal = |lost: &u32| {
+            !self.survives(|member| fit.iter().position(|id| *id == member.id).is_none_or(|at| (lost >> at) & 1 == 1))
+        };
+        let smallest = (0..1 << fit.len()).filter(is_fatal).map(u32::count_ones).min();
+        smallest.map_or(0, |count| count.saturating_sub(1) as usize)
+    }
+
+    /// The pairs of running members that are not connected both ways, by name.
+    pub fn cut_links(&self) -> BTreeSet<(&str, &str)> {
+        // One that joins does not know the others yet.
+        let is_up = |it: &&Member| {
+            self.unfit(it.id) != Some(Unfit::NoData) && self.descriptions.values().any(|by| by.reaches.contains(&it.id))
+        };
+        let up: Vec<&Member> = self.members.iter().map(|it| &it.member).filter(is_up).collect();
+        let pairs = up.iter().flat_map(|a| up.iter().map(move |b| (*a, *b)));
+        pairs.filter(|(a, b)| a.id < b.id && !self.are_linked(a, b)).map(|(a, b)| (&*a.name, &*b.name)).collect()
+    }
+
+    /// Whether clients may be better off elsewhere: another master is fit, or those
+    /// that do not respond may have a quorum.
+    pub fn may_serve_without(&self, id: MasterId) -> bool {
+        let others = self.members.iter().map(|it| &it.member).filter(|it| it.id != id);
+        let is_unreachable = |it: &&Member| self.unfit(it.id) == Some(Unfit::Unreachable);
+        // A fit witness follows a leader, which may be out of this master's reach.
+        let elsewhere = self.voters().filter(|it| it.id != id && (is_unreachable(it) || self.unfit(it.id).is_none()));
+        others.filter(|it| it.role != MemberRole::Witness).any(|it| self.unfit(it.id).is_none())
+            || elsewhere.count() >= majority(self.voters().count())
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|it| it.voter).map(|it| &it.member)
+    }
+
+    fn fit_voters(&self) -> impl Iterator<Item = &Member> {
+        self.voters().filter(|it| self.unfit(it.id).is_none())
+    }
+
+    /// Whether neither reports that it lacks the other.
+    fn are_linked(&self, a: &Member, b: &Member) -> bool {
+        let reaches = |from: MasterId, to| self.descriptions.get(&from).is_none_or(|it| it.reaches.contains(&to));
+        reaches(a.id, b.id) && reaches(b.id, a.id)
+    }
+}
