@@ -26,6 +26,8 @@ leadership:
   preferredZones: [east]
 # LoadBalancer Services, the ingress controller and fast Pod replacement.
 defaults: 4
+# Clients and Pods leave machines that half work, and replicas return to zones that recover.
+failover: {drainUnfitMasters: true, replaceStuckPods: true, rebalance: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

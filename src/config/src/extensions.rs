@@ -28,6 +28,9 @@ pub struct Extensions {
 }
 
 impl Extensions {
+    /// What a joining master declares in place of its generation of defaults. Raise it in a release that adds options.
+    pub const GENERATION: u8 = 5;
+
     /// What a new cluster gets in its settings. Only options that the cluster can hold may be set here.
     /// Each must be an `Option`, so that a file which chooses the old behaviour differs from one that says nothing.
     pub fn for_new_cluster() -> Self {

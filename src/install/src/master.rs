@@ -195,7 +195,7 @@ pub async fn join(
         request,
     };
     let body = Joining { asked, replace: invitation.replaces.clone() };
-    let request = Join { networks: true, defaults: u8::from(Defaults::LATEST).to_string(), body };
+    let request = Join { networks: true, defaults: Extensions::GENERATION.to_string(), body };
     let admitted = invitation.post(&connect(server, token).await?, request).await?;
 
     let settings = admitted.settings.clone().map(serde_json::from_value::<ClusterSettings>).transpose();
@@ -251,9 +251,10 @@ pub async fn join(
     }
     if let Some(settings) = &settings {
         cluster_settings::inherit(&config.data_dir, settings)?;
-        write_configuration_over(place, &config, &Extensions::default(), settings)?;
-    } else {
-        write_configuration(place, &config, detail)?;
+    }
+    match settings.filter(|it| detail == Detail::Chosen || *it != ClusterSettings::for_new_cluster()) {
+        Some(settings) => write_configuration_over(place, &config, &Extensions::default(), &settings)?,
+        None => write_configuration(place, &config, detail)?,
     }
     if admitted.cluster_id != barque_pki::cluster_id(&admitted.authority) {
         barque_pki::trust::remember(&config.data_dir, &admitted.cluster_id, &admitted.authority)?;

@@ -81,7 +81,9 @@ fn may_restart(survey: &Survey, member: MasterId) -> Result<(), Blocked> {
     let unfit = others.filter(|it| survey.unfit(it.id).is_some() || has_diverged(it.id));
     let mut missing: Vec<String> = unfit.map(|it| it.name.clone()).collect();
     if missing.is_empty() {
-        missing.extend(survey.cut_links().iter().map(|(a, b)| format!("the link between {a} and {b}")));
+        let mut voters = survey.clone();
+        voters.members.retain(|it| it.voter);
+        missing.extend(voters.cut_links().iter().map(|(a, b)| format!("the link between {a} and {b}")));
     }
     let is_safe = missing.is_empty() || survey.survives(|it| it.id == member || has_diverged(it.id));
     if is_safe { Ok(()) } else { Err(Blocked::Quorum { missing }) }

@@ -10,7 +10,8 @@ use barque_admin::routes::{CheckJoin, Join};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_cluster_settings::read_settings;
-use barque_config::Defaults;
+use barque_config::cluster_settings::ClusterSettings;
+use barque_config::{Defaults, Extensions};
 use barque_master::access;
 use barque_master::master_names::{self, MasterNames};
 use barque_pki::certificates::authority_key;
@@ -40,6 +41,19 @@ fn defaults_for(cluster: Defaults, known: Option<u8>, role: MemberRole) -> Resul
             "this cluster has `defaults: {number}`, which the joining version of barque cannot run: upgrade it"
         )))
     }
+}
+
+/// Refuses a master of a version that could not start with the cluster's settings.
+fn check_options(settings: Option<&ClusterSettings>, known: Option<u8>) -> Result<(), StatusError> {
+    let mut later = ClusterSettings::for_new_cluster().options().into_iter().map(|it| it.0).collect::<Vec<_>>();
+    later.retain(|option| settings.is_some_and(|it| it.get(option).is_some()));
+    if later.is_empty() || known >= Some(Extensions::GENERATION) {
+        return Ok(());
+    }
+    let options = later.join(", ");
+    Err(StatusError::bad_request(format!(
+        "this cluster has {options}, which the joining version of barque cannot run: upgrade it"
+    )))
 }
 
 impl ClusterPaths {
@@ -76,6 +90,9 @@ impl ClusterPaths {
         // A first look, before an id is spent on it.
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
+        if role != MemberRole::Witness {
+            check_options(self.shared_settings()?.as_ref(), known.parse().ok())?;
+        }
         let own = self.config.defaults;
         let defaults = if adopts_networks { defaults_for(own, known.parse().ok(), role)? } else { own };
         let networks = ClusterNetworks {
@@ -147,6 +164,14 @@ impl ClusterPaths {
         Ok(JoinRequirements { wireguard: is_set || self.config.wireguard.is_enabled() })
     }
 
+    fn shared_settings(&self) -> Result<Option<ClusterSettings>, StatusError> {
+        match self.settings.local() {
+            // Just installed or restored, and not committed yet.
+            (proposed, Some(_)) => Ok(proposed),
+            _ => Ok(read_settings(&self.store.view().snapshot())?),
+        }
+    }
+
     /// What all masters have in common.
     fn shared(&self) -> Result<Admitted, StatusError> {
         let config = &self.config;
@@ -160,13 +185,8 @@ impl ClusterPaths {
             }),
             None => None,
         };
-        let settings = match self.settings.local() {
-            // Just installed or restored, and not committed yet.
-            (proposed, Some(_)) => proposed,
-            _ => read_settings(&self.store.view().snapshot())?,
-        };
         Ok(Admitted {
-            settings: settings.map(|settings| serde_json::json!(settings)),
+            settings: self.shared_settings()?.map(|settings| serde_json::json!(settings)),
             authority_key: optional(config.authority_key().as_deref())?,
             service_account_key: optional(access::signing_key(config).as_deref())?,
             encryption_keys: optional(config.storage.encryption_keys.as_deref())?,
@@ -195,6 +215,14 @@ fn nothing() -> Admitted {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_master_joins_only_if_it_knows_the_options() {
+        let (old, new) = (ClusterSettings::default(), ClusterSettings::for_new_cluster());
+        assert!(check_options(Some(&old), Some(4)).is_ok());
+        assert!(check_options(Some(&new), Some(4)).unwrap_err().message.contains("failover.rebalance"));
+        assert!(check_options(Some(&new), Some(Extensions::GENERATION)).is_ok());
+    }
 
     #[test]
     fn a_member_gets_only_defaults_that_it_can_read() {

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
@@ -99,6 +99,7 @@ fn write(path: &Path) -> io::Result<()> {
 /// See the module.
 pub(super) struct Fitness {
     disks: Vec<Disk>,
+    has_containerd: bool,
     runtime: Mutex<Option<Cause>>,
     /// Notified when [`Self::condition`] may have changed.
     pub changed: Notify,
@@ -106,14 +107,14 @@ pub(super) struct Fitness {
 
 impl Fitness {
     /// The engine's directories are tested only if the process at `socket` has this one's mounts.
-    pub fn new(data_dir: &Path, engine_dirs: &[PathBuf], socket: &str) -> Self {
+    pub fn new(data_dir: &Path, engine_dirs: &[PathBuf], socket: &str, has_containerd: bool) -> Self {
         let mounts = |process: PathBuf| fs::read_link(process.join("ns/mnt")).ok();
         let theirs = super::dockerd::process(socket).and_then(mounts);
         let is_visible = theirs.is_some() && theirs == mounts(PathBuf::from("/proc/self"));
         let engine_dirs = engine_dirs.iter().filter(|dir| is_visible && dir.is_dir()).cloned();
         let mut disks: Vec<Disk> = std::iter::once(data_dir.to_owned()).chain(engine_dirs).map(Disk::new).collect();
         disks.dedup_by(|next, first| next.counters == first.counters);
-        Self { disks, runtime: Mutex::default(), changed: Notify::new() }
+        Self { disks, has_containerd, runtime: Mutex::default(), changed: Notify::new() }
     }
 
     /// Tests for ever. `starts` counts the containers that have started.
@@ -124,8 +125,7 @@ impl Fitness {
             let progress = move || starts.load(Ordering::Relaxed) + disk.completed_writes().unwrap_or(0);
             disks.push(watch(TICK, move || disk.test(), progress, hung, move |cause| self.set(&disk.cause, cause)));
         }
-        let has_containerd = AtomicBool::new(false);
-        let (test, progress) = (|| test_runtime(docker, &has_containerd), || starts.load(Ordering::Relaxed));
+        let (test, progress) = (|| test_runtime(docker, self.has_containerd), || starts.load(Ordering::Relaxed));
         let runtime = watch(TICK, test, progress, Cause::runtime(), |cause| self.set(&self.runtime, cause));
         tokio::join!(join_all(disks), runtime);
     }
@@ -157,11 +157,10 @@ impl Fitness {
 }
 
 /// Unlike a ping, this waits for containerd. If that is stopped, dockerd leaves it out of the response.
-async fn test_runtime(docker: &Docker, has_containerd: &AtomicBool) -> Result<(), Cause> {
+async fn test_runtime(docker: &Docker, has_containerd: bool) -> Result<(), Cause> {
     let version = docker.version().await.map_err(|_| Cause::runtime())?;
     let is_listed = version.components.iter().flatten().any(|it| it.name == "containerd");
-    let was_listed = has_containerd.fetch_or(is_listed, Ordering::Relaxed);
-    if was_listed && !is_listed { Err(Cause::runtime()) } else { Ok(()) }
+    if has_containerd && !is_listed { Err(Cause::runtime()) } else { Ok(()) }
 }
 
 /// Repeats `test`, one at a time, and reports its verdicts. While `progress` changes, its subject is only busy.

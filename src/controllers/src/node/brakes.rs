@@ -8,7 +8,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_runtime::{Outline, Snapshot};
 
 use super::outage::is_isolated;
-use super::zones::{Zones, most_are_unfit};
+use super::zones::{Zones, most_are_unfit, zone_of};
 use super::{NodeLifecycleOptions, all_nodes, gives_up, node_taints, ready, unfit_cause};
 use crate::indexes::Typed;
 use crate::owners::controller_of;
@@ -85,10 +85,12 @@ fn by_node(snapshot: &Snapshot, lost: &BTreeSet<&str>) -> BTreeMap<String, Brake
     let records =
         |silent: bool| nodes.iter().filter(|it| is_silent(it) == silent).map(|it| &it.record).collect::<Vec<_>>();
     let (is_cut_off, are_unfit) = (is_isolated(snapshot, &records(false), &records(true)), most_are_unfit(&nodes));
+    // Only the leader knows which machines are down, and it taints those within seconds.
+    let untainted = nodes.iter().filter(|it| !is_ready(it) && !node_taints(&it.value).iter().any(gives_up));
+    let with_untainted: BTreeSet<_> = untainted.map(|it| zone_of(&it.value)).collect();
     let brake = |node: &Typed<Node>| {
-        // Only the leader knows which machines are down, and it taints those within seconds.
-        let is_tainted = node_taints(&node.value).iter().any(gives_up);
-        if !is_ready(node) && !is_tainted && zones.brakes(&node.value, is_lost(node)) {
+        let is_down = || is_lost(node) || !with_untainted.contains(&zone_of(&node.value));
+        if !is_ready(node) && zones.brakes(&node.value, is_down()) {
             Some(Brake::Zone)
         } else if is_ready(node) || zones.allows_replacement() {
             if is_silent(node) {

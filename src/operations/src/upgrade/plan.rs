@@ -120,8 +120,8 @@ pub fn health_problem(status: &ClusterStatus) -> Option<String> {
         ];
         problems.into_iter().find(|(applies, _)| *applies).map(|(_, problem)| format!("{} {problem}", member.name))
     });
-    let is_weakened = status.tolerates < status.voters.saturating_sub(status.needed)
-        && status.tolerates + 1 < status.members.iter().filter(|it| it.voter && it.role != "witness").count();
+    let masters = status.members.iter().filter(|it| it.voter && it.role != "witness").count();
+    let is_weakened = status.tolerates == 0 && status.voters > status.needed && masters > 1;
     let weakened = is_weakened.then(|| "a master is unfit, or a link between two is down".to_owned());
     of_member.or_else(|| status.leader.is_none().then(|| "there is no leader".to_owned())).or(weakened)
 }

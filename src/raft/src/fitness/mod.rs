@@ -59,6 +59,11 @@ impl Core {
             .verdict(MAX_WRITE, self.timeouts().leader_change())
     }
 
+    /// The same for any member, as it last reported.
+    pub(crate) fn verdict_on(&self, id: MasterId) -> Option<Unfit> {
+        if id == self.id { self.unfit() } else { self.observed.unfit(id) }
+    }
+
     pub(crate) fn send_verdict(&self, headers: &mut MetadataMap) {
         headers.insert(HEADER, serde_json::json!(self.unfit()).to_string().parse().expect("the names are ASCII"));
     }
@@ -106,8 +111,7 @@ impl Core {
     }
 
     fn survey_of(&self, descriptions: BTreeMap<MasterId, Description>) -> Survey {
-        let verdict = |id: MasterId| if id == self.id { self.unfit() } else { self.observed.unfit(id) };
-        let verdicts = descriptions.keys().filter_map(|id| Some((*id, verdict(*id)?))).collect();
+        let verdicts = descriptions.keys().filter_map(|id| Some((*id, self.verdict_on(*id)?))).collect();
         Survey { members: self.status().members, descriptions, verdicts }
     }
 }

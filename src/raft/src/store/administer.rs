@@ -127,7 +127,7 @@ pub(crate) fn judge_removal(members: &[MemberStatus], id: MasterId) -> Result<()
 fn judge_fitness(survey: &Survey, id: MasterId) -> Result<(), Objection> {
     let mut rest = survey.clone();
     rest.members.retain(|it| it.member.id != id);
-    let unfit = rest.members.iter().filter_map(|it| Some((&it.member.name, rest.verdicts.get(&it.member.id)?)));
+    let unfit = rest.members.iter().filter_map(|it| Some((&it.member.name, rest.unfit(it.member.id)?)));
     let mut faults: Vec<String> = unfit.map(|(name, why)| format!("{name} is unfit, because {why}")).collect();
     faults.extend(rest.cut_links().iter().map(|(a, b)| format!("the link between {a} and {b} is down")));
     if faults.is_empty() || rest.survives(|_| false) {
@@ -453,7 +453,7 @@ impl Core {
         }
         let mut judgement = judge_removal(&status.members, id);
         if judgement.is_ok() && find(&status, id)?.voter {
-            judgement = judge_fitness(&self.survey().await, id);
+            judgement = judge_fitness(&self.synced_survey().await, id);
         }
         match judgement {
             Ok(()) => {}

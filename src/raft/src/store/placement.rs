@@ -54,6 +54,7 @@ impl Facts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
     Witness,
+    Unfit,
     HalfCut,
     Isolated,
     SlowDisk,
@@ -65,6 +66,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Witness => "a witness cannot be the leader",
+            Self::Unfit => "it is unfit, or its disk is full",
             Self::HalfCut => "another master reaches more voters",
             Self::Isolated => "most nodes respond only to other masters",
             Self::SlowDisk => "its disk is slow",
@@ -95,6 +97,11 @@ pub(crate) fn better(leader: &Facts, others: &[Facts], rules: &Placement) -> Opt
     if leader.witness {
         let anyone = best(&healthy).or_else(|| best(&|_| true));
         return anyone.map(|id| (id, Reason::Witness));
+    }
+    if !leader.able
+        && let Some(id) = best(&healthy)
+    {
+        return Some((id, Reason::Unfit));
     }
     if let Some(id) = best(&|facts| facts.reach > leader.reach && healthy(facts)) {
         return Some((id, Reason::HalfCut));

@@ -229,7 +229,7 @@ impl Core {
                 zone: member.member.zone.clone(),
                 witness: member.member.role == MemberRole::Witness,
                 able: member.connected
-                    && self.observed.unfit(id).is_none()
+                    && self.verdict_on(id).is_none()
                     && member.lag.is_some_and(|lag| lag <= enough)
                     && described.is_some_and(|told| !told.disk_low),
                 reach: described.map_or(0, |told| told.reaches.iter().filter(|peer| voters.contains(peer)).count()),

@@ -19,4 +19,5 @@ pub use manual::propose;
 pub use mover::Mover;
 pub use nodes::penalty;
 pub use step::TIMEOUT;
+pub use stuck::stranded;
 pub use workload::{Obstacle, REPLACES};

@@ -30,7 +30,7 @@ const MAX_MOVES: usize = 16;
 const MAX_MOVES_PER_NAMESPACE: usize = 4;
 /// In one pass.
 const MAX_SEARCHES: usize = 64;
-const MAX_STEPS: usize = 256;
+const MAX_STEPS_PER_NAMESPACE: usize = 16;
 /// The nodes of one workload from which a pass tries to move a Pod.
 const MAX_SOURCES: usize = 3;
 
@@ -78,15 +78,18 @@ impl Planner {
         let owners: HashSet<&str> = surges.iter().filter_map(|pod| Some(pod.owner()?.uid.as_str())).collect();
         let workloads = Workload::all(snapshot, |uid| owners.contains(uid));
         let (mut actions, mut changed) = (Vec::new(), HashSet::new());
+        let mut steps: HashMap<&str, usize> = HashMap::new();
         for new in &surges {
-            if actions.len() >= MAX_STEPS {
-                break;
+            let taken = steps.entry(&new.record.key().object.namespace).or_default();
+            *taken += 1;
+            if *taken > MAX_STEPS_PER_NAMESPACE {
+                continue;
             }
             let workload = new.owner().and_then(|owner| workloads.get(owner.uid.as_str()));
             // Anybody can name an owner in another namespace.
             match workload.filter(|it| it.namespace() == &*new.record.key().object.namespace) {
                 None => actions.push(Action { writes: vec![step::keep(new)], note: None }),
-                Some(workload) if changed.contains(workload.set.uid()) => {}
+                Some(workload) if changed.contains(workload.set.uid()) || workload.has_label_of_move() => {}
                 Some(workload) => {
                     if let Some(action) = self.step(workload, new, at, now) {
                         changed.insert(workload.set.uid());
@@ -209,10 +212,14 @@ impl Planner {
                     |node: &str| attempts.count == 0 && old.is_older(GUESS_AFTER, now) && self.nodes.is_steady(node);
                 let target = match why {
                     Some(why) => targets::for_stuck(state, workload, old, *why, is_open, may_guess),
-                    None => spread.target(state, old, is_open),
+                    None => spread.target(state, old, is_open).map(|node| (node, false)),
                 };
-                let Some(node) = target else { continue };
-                let Ok(action) = creation(workload, old, &node, *why) else { continue };
+                let Some((node, is_in_the_way)) = target else { continue };
+                let Ok(mut action) = creation(workload, old, &node, *why) else { continue };
+                if is_in_the_way {
+                    action.writes.push(step::delete(old));
+                    attempts.avoided.insert(old.node().to_owned(), at + AVOID.delay(attempts.count));
+                }
                 actions.push(action);
                 targets::reserve(state, old, &node);
                 // It counts as failed until it succeeds: the Pod may be refused, or deleted by somebody else.

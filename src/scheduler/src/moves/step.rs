@@ -51,7 +51,10 @@ pub fn target(pod: &Replica<'_>) -> String {
 
 pub fn next(workload: &Workload<'_>, new: &Replica<'_>, now: Timestamp) -> Step {
     let old = workload.pods.iter().find(|old| Some(old.record.uid()) == new.replaces() && old.name() != new.name());
-    let Some(old) = old else { return Step::Keep };
+    let Some(old) = old else {
+        // An old Pod that was deleted first may still be in the way.
+        return if new.node().is_empty() && !new.is_older(BIND_TIMEOUT, now) { Step::Wait } else { Step::Keep };
+    };
     if new.has_ended() || new.outline.restarts > MAX_RESTARTS {
         return Step::Undo("the new Pod failed".to_owned());
     }
@@ -72,16 +75,17 @@ pub fn next(workload: &Workload<'_>, new: &Replica<'_>, now: Timestamp) -> Step 
     }
     let min_ready = Duration::from_secs(workload.number("minReadySeconds").unwrap_or(0)).max(MIN_READY);
     let is_available = new.is("Ready") && new.has_kept("Ready", min_ready, now);
-    let is_ahead = old.outline.phase == "Pending" && new.outline.phase == "Running";
+    let is_ahead = old.has_never_run() && new.outline.phase == "Running";
     let charges: Option<Vec<Write>> =
         old.budgets(workload.snapshot).into_iter().map(|it| charge(it, old, now)).collect();
+    let is_in_time = !new.is_older(TIMEOUT + min_ready, now);
     match charges {
-        Some(mut writes) if is_available || is_ahead => {
+        Some(mut writes) if is_in_time && (is_available || is_ahead) => {
             writes.extend([delete(old), keep(new)]);
             Step::Complete(writes)
         }
-        _ if !new.is_older(TIMEOUT + min_ready, now) => Step::Wait,
-        _ if is_available => Step::Undo("a disruption budget allows no eviction".to_owned()),
+        _ if is_in_time => Step::Wait,
+        _ if is_available => Step::Undo("a disruption budget or a policy keeps the old Pod".to_owned()),
         _ => Step::Undo("the new Pod did not become available".to_owned()),
     }
 }

@@ -1,11 +1,16 @@
 //! Whether a Pod fails to start for a reason that may lie with its node.
 
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_runtime::{ObjectName, Snapshot};
 
 use super::workload::Replica;
+use crate::node::NodeInfo;
+use crate::pod::PodInfo;
 
 /// Half of what a release allows a Pod for its image, so that a move can come before a rollback.
 const GRACE: Duration = Duration::from_secs(10);
@@ -54,4 +59,29 @@ pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<S
         _ => None,
     });
     failures.max_by_key(|(revision, _)| *revision).map(|(_, why)| why)
+}
+
+/// The Pods that cannot start for a reason that evidently lies with their node, as `namespace/name`, by node.
+pub fn stranded(snapshot: &Snapshot, now: Timestamp) -> BTreeMap<String, Vec<String>> {
+    let (mut found, nodes) = (BTreeMap::<String, Vec<String>>::new(), OnceCell::<Vec<NodeInfo>>::new());
+    let decode =
+        || snapshot.list("nodes", None).filter_map(|it| Some(NodeInfo::of(&*it.typed::<Node>().ok()?))).collect();
+    for pod in Replica::all(snapshot).filter(|pod| pod.replaces().is_none()) {
+        let is_stranded = match stuck(snapshot, &pod, now) {
+            Some(Stuck::Sandbox) => true,
+            Some(Stuck::Image) => pod.record.typed_once::<Pod>().is_ok_and(|typed| {
+                let info = PodInfo::of(&typed);
+                let has_images =
+                    |node: &&NodeInfo| info.shape.images.iter().all(|image| node.images.contains_key(image));
+                let holders: Vec<&str> =
+                    nodes.get_or_init(decode).iter().filter(has_images).map(|it| &*it.name).collect();
+                !holders.is_empty() && !holders.contains(&pod.node())
+            }),
+            _ => false,
+        };
+        if is_stranded {
+            found.entry(pod.node().to_owned()).or_default().push(pod.record.key().object.to_string());
+        }
+    }
+    found
 }

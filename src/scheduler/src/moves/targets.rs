@@ -103,15 +103,35 @@ fn is_no_worse(there: &Verdict, here: &Verdict) -> bool {
 }
 
 /// The best node for a stuck Pod, among those where something suggests that it would start. Otherwise a guess.
+/// Also whether the Pod must be deleted first, as for its anti-affinity: one that has never run is no loss.
 pub fn for_stuck(
-    state: &ClusterState,
+    state: &mut ClusterState,
     workload: &Workload<'_>,
     old: &Replica<'_>,
     why: Stuck,
     is_open: impl Fn(&str) -> bool,
     may_guess: impl Fn(&str) -> bool,
-) -> Option<String> {
+) -> Option<(String, bool)> {
     let pod = placed(state, old)?;
+    let search = |state: &ClusterState| promising(state, workload, &pod, why, &is_open, &may_guess);
+    let beside = search(state);
+    if beside.is_some() || !old.has_never_run() {
+        return beside.map(|node| (node, false));
+    }
+    state.remove_pod(&pod.name);
+    let instead = search(state);
+    state.set_pod(PodInfo::clone(&pod));
+    instead.map(|node| (node, true))
+}
+
+fn promising(
+    state: &ClusterState,
+    workload: &Workload<'_>,
+    pod: &PodInfo,
+    why: Stuck,
+    is_open: impl Fn(&str) -> bool,
+    may_guess: impl Fn(&str) -> bool,
+) -> Option<String> {
     let proven: HashSet<&str> = workload.pods.iter().filter(|it| it.is("Ready")).map(Replica::node).collect();
     let has_images = |name: &str| {
         let node = state.slot(name).and_then(|slot| state.node(slot));
@@ -123,7 +143,7 @@ pub fn for_stuck(
         Stuck::Image | Stuck::Container => proven.contains(node) || has_images(node),
         Stuck::Mount => proven.contains(node),
     };
-    let open: Vec<String> = suitable(state, &pod).into_iter().map(|it| it.node).filter(|node| is_open(node)).collect();
+    let open: Vec<String> = suitable(state, pod).into_iter().map(|it| it.node).filter(|node| is_open(node)).collect();
     open.iter().find(|node| is_promising(node)).or_else(|| open.iter().find(|node| may_guess(node))).cloned()
 }
 

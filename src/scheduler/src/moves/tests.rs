@@ -211,6 +211,31 @@ fn without_evidence_a_stuck_pod_is_tried_elsewhere_once() {
 }
 
 #[test]
+fn a_stuck_pod_is_reported_and_makes_way_only_if_nothing_of_it_runs() {
+    let labels = json!({"app": "web"});
+    let term = json!({"topologyKey": ZONE, "labelSelector": {"matchLabels": labels}});
+    let apart = json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}});
+    let mut partly = waiting("ImagePullBackOff");
+    partly["status"]["containerStatuses"].as_array_mut().unwrap().push(json!({
+        "name": "db", "image": "i", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}},
+    }));
+    let local = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
+    for (spec, status, expected) in [
+        (&apart, waiting("ImagePullBackOff"), "create on a2, delete p0"),
+        (&apart, partly.clone(), ""),
+        (&local, partly, ""),
+    ] {
+        let mut scene = Scene::new(&["a1", "a2"], &["a1"]);
+        scene.set("p0", json!({"metadata": {"labels": labels}, "spec": spec}));
+        scene.set("p0", status);
+        assert!(super::stranded(&snapshot_of(&scene.objects), scene.now).is_empty(), "the image may be mistyped");
+        scene.set("a2", json!({"status": {"images": [{"names": ["i:latest"]}]}}));
+        assert_eq!(super::stranded(&snapshot_of(&scene.objects), scene.now)["a1"], ["default/p0"]);
+        assert_eq!(scene.after(10), expected);
+    }
+}
+
+#[test]
 fn a_failed_mount_is_known_from_its_event() {
     let mut scene = Scene::new(&["a1", "b1", "c1"], &["a1", "c1"]);
     scene.set("p0", waiting("ContainerCreating"));

@@ -82,6 +82,19 @@ impl<'a> Replica<'a> {
         matches!(self.outline.phase.as_str(), "Succeeded" | "Failed")
     }
 
+    /// A Pod is also `Pending` while only some of its containers run.
+    pub fn has_never_run(&self) -> bool {
+        let waits = |it: &Value| it["state"].get("waiting").is_some() && it["lastState"].get("terminated").is_none();
+        self.outline.phase == "Pending"
+            && self
+                .record
+                .field(&["status", "containerStatuses"])
+                .iter()
+                .filter_map(Value::as_array)
+                .flatten()
+                .all(waits)
+    }
+
     fn condition(&self, kind: &str) -> Option<&PodCondition> {
         self.outline.conditions.iter().find(|it| it.type_ == kind)
     }
@@ -157,6 +170,11 @@ impl<'a> Workload<'a> {
         self.pods.iter().all(|pod| pod.replaces().is_none()) && self.surplus() == 0
     }
 
+    /// Whether its own template has the label, whose removal might orphan one Pod after the other.
+    pub fn has_label_of_move(&self) -> bool {
+        self.set.field(&["spec", "template", "metadata", "labels", REPLACES]).is_some()
+    }
+
     pub fn is_ready(&self) -> bool {
         self.pods.iter().all(|pod| pod.is("Ready"))
     }
@@ -174,7 +192,7 @@ impl<'a> Workload<'a> {
             || replica.outline.claims_devices;
         refuse(is_irreplaceable, Obstacle::Irreplaceable)?;
         refuse(set.is_terminating(), Obstacle::Changing)?;
-        if replica.outline.phase == "Pending" {
+        if replica.has_never_run() {
             return Ok(());
         }
         refuse(pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(is_local), Obstacle::LocalData)?;

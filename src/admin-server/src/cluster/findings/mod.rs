@@ -116,6 +116,7 @@ impl ClusterPaths {
         }
         add(health, Area::Network, "run `barque doctor` on the nodes in question", health.network.problems.clone());
         health.findings.extend(volumes);
+        health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));
         let (config, now) = (self.config.backups().volumes, self.world.now().as_second());
         let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);
         health.summary.extend(summary.map(|line| (Area::VolumeBackups, line)));

@@ -1,4 +1,4 @@
-//! Findings about the nodes that the scheduler ranks last. No I/O.
+//! Findings about the nodes that the scheduler ranks last, and about Pods that cannot start where they are. No I/O.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use barque_admin::network::abridged;
 use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_scheduler::moves::penalty;
+use barque_scheduler::moves::{penalty, stranded};
 use barque_store::Snapshot;
 
 /// A penalty is a problem only so long after the last failure. Later it is a precaution, which nobody should wait for.
@@ -32,6 +32,23 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp) {
         let problem = format!("unreliable nodes are ranked last for new Pods: {}", abridged(recent));
         health.findings.push(Finding::new(Area::Nodes, problem, "run `barque doctor` on them"));
     }
+}
+
+/// It takes a look at all Pods.
+pub fn of_stranded_pods(snapshot: &Snapshot, now: Timestamp) -> Option<Finding> {
+    let (nodes, pods): (Vec<String>, Vec<Vec<String>>) = stranded(snapshot, now).into_iter().unzip();
+    (!nodes.is_empty()).then(|| {
+        let problem = format!(
+            "Pods cannot start on {}, for lack of an image or a sandbox: {}",
+            abridged(nodes),
+            abridged(pods.concat())
+        );
+        Finding::new(
+            Area::Nodes,
+            problem,
+            "see `kubectl describe pod`, and docs/reference/scheduling.md#pods-that-cannot-start",
+        )
+    })
 }
 
 #[cfg(test)]

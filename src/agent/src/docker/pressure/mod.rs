@@ -56,7 +56,9 @@ impl Manager {
         let engine_dirs: Vec<PathBuf> =
             info.docker_root_dir.iter().map(PathBuf::from).chain(containerd::root(info)).collect();
         let socket = runtime.shared.site.read().docker.socket.clone();
-        let fitness = Fitness::new(&options.data_dir, &engine_dirs, &socket);
+        // The commit is "N/A" while containerd is stopped.
+        let has_containerd = info.containerd_commit.iter().flat_map(|it| &it.id).any(|id| !id.is_empty());
+        let fitness = Fitness::new(&options.data_dir, &engine_dirs, &socket, has_containerd);
         let conditions = node.status.get_or_insert_default().conditions.get_or_insert_default();
         conditions.insert(0, fitness.condition(runtime.shared.engine.world.now()));
         runtime.eviction.lock().clone_from(&options.eviction);
