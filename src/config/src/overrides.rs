@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn the_sample_overlay_leaves_a_master_valid() {
-        let mut master: ServerConfig =
-            serde_json::from_value(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
+        let (mut master, _): (ServerConfig, _) =
+            Extensions::parse(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
         master.settle();
         crate::overlay::Overlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master);
         master.check().unwrap();

@@ -66,6 +66,8 @@ pub struct Settings {
     pub powered: Powered,
     /// Runs the fencing controller, and enforces `ReadWriteOnce`.
     pub protects_writers: bool,
+    /// `failover.rebalance`.
+    pub rebalances: bool,
 }
 
 /// Stands for the API servers that offer metrics: values by metric, and by Pod
@@ -225,6 +227,11 @@ fn duties(
         duties.push(barque_scheduler::duty_enforcing_read_write_once(settings.scheduler.clone()));
     } else {
         duties.push(barque_scheduler::duty(settings.scheduler.clone()));
+    }
+    if settings.rebalances {
+        let mut mover = barque_scheduler::moves::Mover::new(Arc::clone(&settings.scheduler.profiles));
+        mover.rebalances = true;
+        duties.push(Arc::new(mover));
     }
     duties
 }

@@ -44,7 +44,7 @@ async fn a_node_that_cannot_run_pods_is_named_and_its_pods_run_elsewhere() {
         }
         runs_on(&client, name, SPARED).await;
         eprintln!("{name}: full strength {:.1?} after the fault", began.elapsed());
-        client.delete(&format!("{DEPLOYMENTS}/{name}")).await.unwrap().expect(200);
+        let _ = client.delete(&format!("{DEPLOYMENTS}/{name}")).await.unwrap().expect(200);
         injected.heal(&hosts).unwrap();
         until(&client, STATUS, "the problem is gone", |status| !is_named(status)).await;
     }
@@ -65,7 +65,7 @@ async fn deploy(client: &Client, name: &str) {
     let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": {
         "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod},
     }});
-    client.post(DEPLOYMENTS, &deployment).await.unwrap().expect(201);
+    let _ = client.post(DEPLOYMENTS, &deployment).await.unwrap().expect(201);
 }
 
 async fn runs_on(client: &Client, name: &str, node: &str) {

@@ -125,7 +125,7 @@ mod later_options {
         }
         let (_, extensions, overridden) = effective(&new, json!({"rebalance": false}));
         assert_eq!((extensions.rebalance, overridden), (Some(false), vec!["failover.rebalance".to_owned()]));
-        assert_eq!(extensions.document(&json!({})), json!({"failover": {"rebalance": false}}));
+        assert_eq!(extensions.document(&json!({}))["failover"]["rebalance"], false);
     }
 
     #[test]

@@ -155,7 +155,9 @@ mod tests {
         ] {
             let nodes: Vec<_> = zones.into_iter().flatten().collect();
             let zones = Zones::of(&nodes, &options);
-            assert_eq!(zones.pause(&(String::new(), "a".to_owned())), expected, "{what}");
+            let zone = (String::new(), "a".to_owned());
+            let is_braked = zones.zones[&zone].0 == ZoneState::PartialDisruption;
+            assert_eq!(zones.pause(&zone, is_braked), expected, "{what}");
         }
     }
 }

@@ -60,7 +60,11 @@ impl Survey {
     pub fn tolerates(&self) -> usize {
         let fit: Vec<MasterId> = self.fit_voters().map(|it| it.id).take(MAX_VOTERS).collect();
         let is_fatal = |lost: &u32| {
-            !self.survives(|member| fit.iter().position(|id| *id == member.id).is_none_or(|at| (lost >> at) & 1 == 1))
+            let is_lost =
+                |member: &Member| fit.iter().position(|id| *id == member.id).is_none_or(|at| (lost >> at) & 1 == 1);
+            // A leader on a nearly full disk takes only deletions.
+            let has_room = |it: &Member| self.descriptions.get(&it.id).is_some_and(|it| !it.disk_low && !it.witness);
+            !self.survives(is_lost) || !self.fit_voters().any(|it| !is_lost(it) && has_room(it))
         };
         let smallest = (0..1 << fit.len()).filter(is_fatal).map(u32::count_ones).min();
         smallest.map_or(0, |count| count.saturating_sub(1) as usize)

@@ -8,7 +8,7 @@ use crate::types::MemberRole;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A letter for each voter: fit, hung disk, out of sync, dead, or witness.
+/// A letter for each voter: fit, low on space, hung disk, out of sync, dead, or witness.
 fn survey(voters: &str, cut: &[(u64, u64)]) -> Survey {
     let mut survey = Survey::new(Vec::new(), BTreeMap::new());
     for (own, state) in (1..).zip(voters.chars()) {
@@ -17,7 +17,9 @@ fn survey(voters: &str, cut: &[(u64, u64)]) -> Survey {
         survey.members.push(MemberStatus { member, voter: true, connected: state != 'd', lag: None });
         let peers = (1..).zip(voters.chars()).filter(|(peer, state)| *state != 'd' && !cut.contains(&(own, *peer)));
         let reaches = peers.map(|(peer, _)| MasterId(peer)).collect();
-        survey.descriptions.extend((state != 'd').then(|| (id, Description { id, reaches, ..Description::default() })));
+        survey.descriptions.extend(
+            (state != 'd').then(|| (id, Description { id, reaches, disk_low: state == 'l', ..Description::default() })),
+        );
         survey.verdicts.extend((state == 'h').then_some((id, Unfit::DiskStalled)));
         survey.verdicts.extend((state == 'o').then_some((id, Unfit::OutOfSync)));
     }
@@ -35,6 +37,8 @@ fn the_number_that_can_fail_holds_for_the_worst_choice() {
     check("ffw", &[], 1);
     check("fww", &[], 0);
     check("ffh", &[], 0);
+    check("ffl", &[], 1);
+    check("fll", &[], 0);
     check("fdd", &[], 0);
     check("fff", &[(2, 3)], 0);
     check("fffff", &[], 2);

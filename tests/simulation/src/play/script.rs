@@ -73,6 +73,8 @@ pub struct Nodes {
     pub start_delay_ms: u64,
     /// `failover.replaceAfterSeconds`; without it only tolerations decide.
     pub replace_after_seconds: Option<u64>,
+    /// `failover.rebalance`.
+    pub rebalance: bool,
     /// The network out of which each gets addresses for its Pods, if any.
     #[serde(deserialize_with = "network")]
     pub pod_network: Option<PodNetwork>,
@@ -86,6 +88,7 @@ impl Default for Nodes {
             zones: Vec::new(),
             start_delay_ms: 200,
             replace_after_seconds: None,
+            rebalance: false,
             pod_network: None,
         }
     }

@@ -82,6 +82,7 @@ impl Stage {
             replace_after: about.replace_after_seconds.map(Duration::from_secs),
             powered: Arc::clone(&powered),
             protects_writers: false,
+            rebalances: about.rebalance,
         };
         let refusals = (hardship == Some(Hardship::Deposed)).then(|| {
             let (former, refusals) = Former::depose(&store);

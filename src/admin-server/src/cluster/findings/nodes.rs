@@ -11,12 +11,18 @@ use barque_store::Snapshot;
 /// Nodes word their causes themselves, so there may be as many as nodes.
 const MAX_CAUSES: usize = 20;
 
+/// Evictions free a few blocks of a full disk, so the agent's test passes. The node still takes no Pods.
+fn lacks_space(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|it| it.type_ == "DiskPressure" && it.status == "True")
+}
+
 pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
     let mut unfit: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for record in snapshot.list("nodes", None) {
         // A Node that cannot be decoded is reported as not ready.
         let Ok(node) = record.typed::<Node>() else { continue };
-        if let Some(cause) = unfit_cause(&node) {
+        if let Some(cause) = unfit_cause(&node).or_else(|| lacks_space(&node).then_some("its disk is nearly full")) {
             unfit.entry(cause.to_owned()).or_default().push(record.key().object.name.to_string());
         }
     }
@@ -24,7 +30,7 @@ pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
         Finding::new(
             Area::Nodes,
             format!("{} cannot run Pods: {cause}", abridged(nodes)),
-            "repair the disk or restart Docker; see docs/operate/node-failure.md#repair-an-unfit-node",
+            "free or repair the disk, or restart Docker; see docs/operate/node-failure.md#repair-an-unfit-node",
         )
     });
     let brakes = Brake::holding(snapshot).into_iter().map(|(brake, nodes)| {
@@ -50,14 +56,17 @@ mod tests {
     #[test]
     fn unfit_nodes_are_named_with_their_cause_unless_they_are_silent() {
         let mut snapshot = Snapshot::default();
-        for (name, ready, unfit) in [("a", "True", "False"), ("b", "True", "True"), ("c", "Unknown", "True")] {
+        for (name, ready, unfit) in
+            [("a", "True", "False"), ("b", "True", "True"), ("c", "Unknown", "True"), ("d", "True", "False")]
+        {
             let conditions = json!([
                 {"type": "Unfit", "status": unfit, "message": "writes to /d hang"}, {"type": "Ready", "status": ready},
+                {"type": "DiskPressure", "status": if name == "d" { "True" } else { "False" }},
             ]);
             let node = json!({"metadata": {"name": name}, "status": {"conditions": conditions}});
             snapshot.stage(&Op::Put(Key::new("nodes", "", name), Draft::encode(&Object::from_value(node).unwrap())));
         }
         let problems: Vec<String> = findings(&snapshot).into_iter().map(|it| it.problem).collect();
-        assert_eq!(problems, ["b cannot run Pods: writes to /d hang"]);
+        assert_eq!(problems, ["d cannot run Pods: its disk is nearly full", "b cannot run Pods: writes to /d hang"]);
     }
 }

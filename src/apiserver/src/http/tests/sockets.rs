@@ -275,25 +275,27 @@ async fn an_unfit_master_ends_watches_and_connections_and_serves_stale_reads() {
         let connection = tokio::spawn(connection);
         let response = sender.send_request(get(&format!("/api/v1/configmaps?{query}"))).await.expect("a response");
         // The sender is kept, so that only the server can end the connection.
-        tokio::time::timeout(DEADLINE, async move {
-            let status = response.status().as_u16();
+        let status = response.status().as_u16();
+        let rest = async move {
             let body = response.into_body().collect().await.expect("a clean end").to_bytes();
             let _ = connection.await.expect("no panic");
             drop(sender);
-            (status, String::from_utf8_lossy(&body).into_owned())
-        })
+            String::from_utf8_lossy(&body).into_owned()
+        };
+        (status, tokio::time::timeout(DEADLINE, rest))
     };
     for _ in 0..2 {
-        let watch = open("watch=1&allowWatchBookmarks=true").await;
+        let (status, watch) = open("watch=1&allowWatchBookmarks=true").await;
         server.cluster.api.shed_clients("its disk hangs".to_owned(), true);
-        let (status, events) = watch.await.expect("the watch ends");
+        let events = watch.await.expect("the watch ends");
         assert!(status == 200 && events.contains("BOOKMARK"), "{events}");
         for (query, code, text) in [
             ("watch=1&resourceVersion=1", 429, "its disk hangs"),
             ("watch=1&resourceVersion=0", 200, "ADDED"),
             ("resourceVersion=0", 200, "ConfigMapList"),
         ] {
-            let (status, body) = open(query).await.await.expect("the connection ends");
+            let (status, body) = open(query).await;
+            let body = body.await.expect("the connection ends");
             assert!(status == code && body.contains(text), "{query}: {status} {body}");
         }
         server.cluster.api.accept_clients();

@@ -79,12 +79,12 @@ pub enum ScheduleAction {
         #[arg(long = "all", visible_alias = "anew")]
         anew: bool,
     },
-    /// Evict Pods that score higher on another node, respecting disruption budgets.
+    /// Move Pods that score higher on another node: new Pod first, respecting disruption budgets.
     Rebalance {
-        /// List the Pods without evicting them.
+        /// List the Pods without moving them.
         #[arg(long)]
         dry_run: bool,
-        /// Maximum number of evictions.
+        /// Maximum number of moves.
         #[arg(long, default_value_t = Limits::default().moves)]
         moves: usize,
         /// Minimum score improvement, in percent.
