@@ -48,8 +48,6 @@ use crate::volumes::{node_local, node_volumes};
 
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
-/// A save that takes longer counts as failed, so that a node with a hung disk keeps its session and its Services.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between bursts.
 const OPEN_PAUSE: Duration = Duration::from_millis(50);
 
@@ -166,8 +164,8 @@ async fn run_docker(
     let architecture = info.architecture.clone().unwrap_or_else(|| std::env::consts::ARCH.to_owned());
     let machine = machine(options, address, &info, &architecture);
     let (listener, port) = listen(options).await?;
-    let state =
-        StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?.with_timeout(SAVE_TIMEOUT);
+    let state = StateFile::open(&options.data_dir, &options.node_name, options.tls.key.parent())?
+        .with_timeout(barque_process::blocking::WRITE_TIMEOUT);
     let mut held = state.load()?;
     if identity.has_foreign_disk {
         tracing::warn!(

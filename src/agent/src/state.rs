@@ -10,7 +10,6 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,8 +70,6 @@ pub struct StateFile {
     /// Number of the newest assignments in it.
     newest: Mutex<u64>,
     timeout: Option<Duration>,
-    /// The result of a write that timed out. No other begins before it has ended.
-    overdue: Mutex<Option<Receiver<Result<(), AgentError>>>>,
 }
 
 impl StateFile {
@@ -89,13 +86,7 @@ impl StateFile {
         made.map_err(AgentError::file("make", &dir))?;
         let name = format!("{node}.secret");
         let key = Arc::new(StateKey::open(key_dir.map(|dir| dir.join(&name)).as_deref(), &dir.join(name))?);
-        Ok(Self {
-            path: dir.join(format!("{node}.json")),
-            key,
-            newest: Mutex::new(0),
-            timeout: None,
-            overdue: Mutex::default(),
-        })
+        Ok(Self { path: dir.join(format!("{node}.json")), key, newest: Mutex::new(0), timeout: None })
     }
 
     /// Makes [`Self::save`] fail after `timeout`. The write continues on its own thread.
@@ -172,20 +163,8 @@ impl StateFile {
         let (path, key, text) = (self.path.clone(), self.key(), encode(assignments, &self.key));
         let write = move || key.save().and_then(|()| replace(&path, &text).map_err(AgentError::file("write", &path)));
         let Some(timeout) = self.timeout else { return write() };
-        let timed_out = || AgentError::file("write", &self.path)(std::io::Error::from(std::io::ErrorKind::TimedOut));
-        let mut overdue = self.overdue.lock();
-        if overdue.as_ref().is_some_and(|result| matches!(result.try_recv(), Err(TryRecvError::Empty))) {
-            return Err(timed_out());
-        }
-        *overdue = None;
-        let (sender, result) = mpsc::channel();
-        let thread = std::thread::Builder::new().spawn(move || drop(sender.send(write())));
-        thread.map_err(AgentError::file("write", &self.path))?;
-        let Ok(written) = result.recv_timeout(timeout) else {
-            *overdue = Some(result);
-            return Err(timed_out());
-        };
-        written
+        barque_process::blocking::write_within(&self.path, timeout, move || Ok(write()))
+            .map_err(AgentError::file("write", &self.path))?
     }
 }
 
@@ -279,22 +258,6 @@ mod tests {
         fs::write(&path, &text[..text.len() / 2]).expect("cut");
         assert_eq!(file.load().expect("loads"), Assignments::default());
         assert!(dir.path().join("agent/n.damaged").exists());
-    }
-
-    #[test]
-    fn a_hung_write_times_out_and_saving_resumes_when_it_ends() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = StateFile::new(dir.path(), "n").unwrap().with_timeout(Duration::from_millis(10));
-        // Opening a pipe blocks until it has a reader.
-        let pipe = dir.path().join("agent/n.new");
-        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        assert!(file.save(1, &Assignments::default()).is_err());
-        let file = file.with_timeout(Duration::from_mins(1));
-        assert!(file.save(2, &Assignments::default()).is_err());
-        fs::read(&pipe).unwrap();
-        fs::remove_file(&pipe).unwrap();
-        assert_eq!(file.overdue.lock().as_ref().unwrap().iter().count(), 1);
-        file.save(3, &Assignments::default()).unwrap();
     }
 
     #[test]

@@ -90,12 +90,14 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Networ
     }
 }
 
-/// Replaces a JSON file atomically.
+/// Replaces a JSON file atomically. It gives up on a hung disk, because updates of the rules wait for it.
 pub(crate) fn write(path: &Path, value: &impl Serialize) -> Result<(), NetworkError> {
     let json = serde_json::to_vec(value).map_err(|error| NetworkError::file(path, error))?;
-    let new = path.with_extension("new");
-    blocking::in_place(|| fs::write(&new, json).and_then(|()| fs::rename(&new, path)))
-        .map_err(|error| NetworkError::file(path, error))
+    let (new, target) = (path.with_extension("new"), path.to_owned());
+    blocking::write_within(path, blocking::WRITE_TIMEOUT, move || {
+        fs::write(&new, json).and_then(|()| fs::rename(&new, target))
+    })
+    .map_err(|error| NetworkError::file(path, error))
 }
 
 /// Removes a sandbox's file. It takes no lock, so that a hung disk does not stop updates of the rules.

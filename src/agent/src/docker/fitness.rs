@@ -117,8 +117,9 @@ impl Fitness {
         Self { disks, has_containerd, runtime: Mutex::default(), changed: Notify::new() }
     }
 
-    /// Tests for ever. `starts` counts the containers that have started.
-    pub async fn run(&self, docker: &Docker, starts: &AtomicU64) {
+    /// Tests for ever. `starts` counts the containers that have started. `on_runtime` gets whether the runtime is
+    /// down, every second while it is.
+    pub async fn run(&self, docker: &Docker, starts: &AtomicU64, on_runtime: impl Fn(bool)) {
         let mut disks = Vec::new();
         for disk in &self.disks {
             let hung = Cause { reason: "DiskHung", message: format!("writes to {} hang", disk.dir.display()) };
@@ -126,7 +127,10 @@ impl Fitness {
             disks.push(watch(TICK, move || disk.test(), progress, hung, move |cause| self.set(&disk.cause, cause)));
         }
         let (test, progress) = (|| test_runtime(docker, self.has_containerd), || starts.load(Ordering::Relaxed));
-        let runtime = watch(TICK, test, progress, Cause::runtime(), |cause| self.set(&self.runtime, cause));
+        let runtime = watch(TICK, test, progress, Cause::runtime(), |cause| {
+            on_runtime(cause.is_some());
+            self.set(&self.runtime, cause);
+        });
         tokio::join!(join_all(disks), runtime);
     }
 

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bollard::Docker;
@@ -60,6 +61,8 @@ pub struct Processes {
     last_scan: Mutex<Option<(Instant, Arc<HashSet<String>>)>>,
     /// The starts that may still add one.
     pub ledger: Ledger,
+    /// The runtime is down, so the engine may call a dead container running.
+    pub is_runtime_down: AtomicBool,
 }
 
 impl Processes {

@@ -35,6 +35,7 @@ for path in ${DATA_DISKS:-}; do
   image=$disk$path.img
   [ -f "$image" ] || mkfs.ext4 -q -m 0 -E lazy_itable_init,lazy_journal_init "$image" 16G >&2
   # Until the last boot has released it, a mount would share that boot's errors.
+  # shellcheck disable=SC2016 # the inner shell expands it
   timeout 60 sh -c 'while losetup --associated "$0" | grep -q .; do sleep 0.1; done' "$image"
   mount -t ext4 -o loop,errors=remount-ro,noinit_itable "$image" "$path"
   rm -df "$path/lost+found"

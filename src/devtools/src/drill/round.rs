@@ -28,8 +28,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(5);
 const STEADY: Duration = Duration::from_millis(1500);
 /// For a machine to boot and its master to catch up.
 const BOOT_TIMEOUT: Duration = Duration::from_mins(10);
-/// A shorter flap would be one partition.
-const SHORTEST_FLAP: Duration = Duration::from_secs(30);
+/// A shorter flap would be one partition, and a shorter fault of Docker might not make its node unfit.
+const SHORTEST_NODE_FAULT: Duration = Duration::from_secs(30);
 
 /// What all rounds share.
 pub struct Runner<'a> {
@@ -67,7 +67,8 @@ impl Runner<'_> {
                 recording.set_lost(lost);
             }
             let lasts = Duration::from_millis(self.args.lasts);
-            let lasts = if means == Means::FLAP { lasts.max(SHORTEST_FLAP) } else { lasts };
+            let lasts =
+                if means == Means::FLAP || means.hits_docker() { lasts.max(SHORTEST_NODE_FAULT) } else { lasts };
             let observed = observe(fault, load, at, load.at(hit).max(at), cluster.term, lasts).await;
             let deadline = Instant::now() + Duration::from_secs(self.args.replacement_timeout);
             if let Some(recording) = recording.as_ref().filter(|_| means == Means::POWER_OFF) {

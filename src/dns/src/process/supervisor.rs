@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_model::backoff::Backoff;
+use barque_process::blocking::{WRITE_TIMEOUT, write_within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::sync::watch;
@@ -156,12 +157,12 @@ fn own_program() -> PathBuf {
 
 /// Replaces the file atomically. It is not synced: after a reboot the agent writes it again.
 async fn write(path: PathBuf, zone: Arc<Zone>) -> io::Result<()> {
-    spawn_blocking(move || {
-        let staged = path.with_extension("new");
+    let (staged, target) = (path.with_extension("new"), path.clone());
+    let replace = move || {
         std::fs::write(&staged, serde_json::to_vec(&*zone)?)?;
-        std::fs::rename(staged, path)
-    })
-    .await?
+        std::fs::rename(staged, target)
+    };
+    spawn_blocking(move || write_within(&path, WRITE_TIMEOUT, replace)).await?
 }
 
 /// Stops the directory's process, if there is one, and waits for that. Blocks.

@@ -81,7 +81,7 @@ impl ClusterPaths {
         let (summary, finding) = members::of_nodes(&snapshot);
         health.summary.insert(Area::Nodes, summary);
         health.findings.extend(finding);
-        health.findings.extend(nodes::findings(&snapshot));
+        health.findings.extend(nodes::findings(&snapshot, self.world.now()));
         placement::add(health, &snapshot, self.world.now());
         health.findings.extend(super::reissue::finding(&snapshot));
         match self.operations.list() {

@@ -1,15 +1,20 @@
 //! Findings about nodes that cannot run Pods, and about brakes that keep Pods from being replaced. No I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use barque_admin::findings::{Area, Finding};
 use barque_admin::network::abridged;
+use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_controllers::{Brake, unfit_cause};
 use barque_store::Snapshot;
 
 /// Nodes word their causes themselves, so there may be as many as nodes.
 const MAX_CAUSES: usize = 20;
+/// The time that the leader needs to taint the dead machines of a zone.
+const TAINT_DELAY: Duration = Duration::from_secs(10);
 
 /// Evictions free a few blocks of a full disk, so the agent's test passes. The node still takes no Pods.
 fn lacks_space(node: &Node) -> bool {
@@ -17,7 +22,15 @@ fn lacks_space(node: &Node) -> bool {
     conditions.any(|it| it.type_ == "DiskPressure" && it.status == "True")
 }
 
-pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
+/// Whether a node has stopped being ready too recently to say that its machine is not known to be dead.
+fn has_just_failed(snapshot: &Snapshot, name: &str, now: Timestamp) -> bool {
+    let node = snapshot.find("nodes", "", name).and_then(|record| record.typed::<Node>().ok());
+    let mut conditions = node.iter().flat_map(|it| &it.status).flat_map(|it| it.conditions.iter().flatten());
+    let since = conditions.find(|it| it.type_ == "Ready").and_then(|it| it.last_transition_time.as_ref());
+    since.is_some_and(|since| !clock::pause_left(now, since.0, TAINT_DELAY).is_zero())
+}
+
+pub fn findings(snapshot: &Snapshot, now: Timestamp) -> Vec<Finding> {
     let mut unfit: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for record in snapshot.list("nodes", None) {
         // A Node that cannot be decoded is reported as not ready.
@@ -33,7 +46,9 @@ pub fn findings(snapshot: &Snapshot) -> Vec<Finding> {
             "free or repair the disk, or restart Docker; see docs/operate/node-failure.md#repair-an-unfit-node",
         )
     });
-    let brakes = Brake::holding(snapshot).into_iter().map(|(brake, nodes)| {
+    let mut holding = Brake::holding(snapshot);
+    holding.retain(|brake, nodes| *brake != Brake::Zone || !nodes.iter().all(|it| has_just_failed(snapshot, it, now)));
+    let brakes = holding.into_iter().map(|(brake, nodes)| {
         let remedy = if brake == Brake::MostUnfit {
             "repair the nodes, or delete their Pods that are not ready"
         } else {
@@ -66,7 +81,8 @@ mod tests {
             let node = json!({"metadata": {"name": name}, "status": {"conditions": conditions}});
             snapshot.stage(&Op::Put(Key::new("nodes", "", name), Draft::encode(&Object::from_value(node).unwrap())));
         }
-        let problems: Vec<String> = findings(&snapshot).into_iter().map(|it| it.problem).collect();
+        let problems: Vec<String> =
+            findings(&snapshot, Timestamp::UNIX_EPOCH).into_iter().map(|it| it.problem).collect();
         assert_eq!(problems, ["d cannot run Pods: its disk is nearly full", "b cannot run Pods: writes to /d hang"]);
     }
 }

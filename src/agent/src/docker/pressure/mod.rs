@@ -80,10 +80,17 @@ impl Manager {
 
     /// Works until the runtime shuts down.
     pub async fn run(self: Arc<Self>, member: Arc<Member>) {
+        // Without containerd, no event tells of a container's death.
+        let on_runtime = |is_down: bool| {
+            self.runtime.shared.processes.is_runtime_down.store(is_down, std::sync::atomic::Ordering::Relaxed);
+            if is_down {
+                self.runtime.wake_all();
+            }
+        };
         let work = async {
             tokio::join!(
                 self.watch_engine(),
-                self.fitness.run(&self.runtime.shared.engine.docker, &self.runtime.starts),
+                self.fitness.run(&self.runtime.shared.engine.docker, &self.runtime.starts, on_runtime),
                 self.report_conditions(&member),
                 // Apart, because memory cannot wait while a disk is measured and cleaned.
                 self.relieve(&member, &[Condition::Memory, Condition::Pid]),

@@ -2,6 +2,7 @@
 //! that fails or hangs.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 
 use bollard::errors::Error;
 use bollard::query_parameters::EventsOptionsBuilder;
@@ -43,7 +44,7 @@ impl Worker {
             self.group_oom_kills(&record.id);
         }
         // A recovering engine may call a dead container running for a moment.
-        if !self.memory.dead.is_empty() {
+        if !self.memory.dead.is_empty() || self.shared.processes.is_runtime_down.load(Ordering::Relaxed) {
             self.find_dead(false).await;
         }
         if self.memory.status.is_none() {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use barque_process::blocking::{WRITE_TIMEOUT, write_within};
 use tokio::task::spawn_blocking;
 
 use super::*;
@@ -56,7 +57,8 @@ impl Worker {
             return;
         }
         let dir = volumes::pod_dir(&self.shared.engine.data_dir, desired.uid());
-        let written = spawn_blocking(move || checkpoint.save(&dir).map(|()| checkpoint)).await;
+        let (path, save) = (dir.clone(), move || checkpoint.save(&dir).map(|()| checkpoint));
+        let written = spawn_blocking(move || write_within(&path, WRITE_TIMEOUT, save)).await;
         match written.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(checkpoint) => self.saved = Saved { checkpoint: Some(checkpoint), tokens, failed_at: None },
             Err(error) => {
