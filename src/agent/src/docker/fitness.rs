@@ -17,6 +17,7 @@ use barque_api::machine::UNFIT;
 use bollard::Docker;
 use futures::future::join_all;
 use nix::sys::stat::{major, minor};
+use nix::sys::statvfs::fstatvfs;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -31,6 +32,8 @@ const PERIOD_TICKS: u32 = 5;
 const FAILURE_TICKS: u32 = 10;
 /// For how long it may wait while other work completes.
 const BUSY_TICKS: u32 = 60;
+/// A disk with less room is full, unless that is over a hundredth of it.
+const MIN_FREE_BYTES: u64 = 16 << 20;
 const PROBE_FILE: &str = ".barque-disk-probe";
 /// In a block device's `stat` file: the index of the completed writes.
 const WRITES_FIELD: usize = 4;
@@ -93,7 +96,15 @@ fn write(path: &Path) -> io::Result<()> {
     // Another agent on the same engine may have removed it.
     let _ = fs::remove_file(path);
     file.write_all(&[1; 4096])?;
-    file.sync_data()
+    file.sync_data()?;
+    let disk = fstatvfs(&file)?;
+    let [free, size] = [disk.blocks_available(), disk.blocks()].map(|blocks| blocks * disk.fragment_size());
+    if is_full(free, size) { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+}
+
+/// Each Pod that ends frees a few blocks of a full disk: enough for the test's write, but not for a Pod.
+fn is_full(free_bytes: u64, size_bytes: u64) -> bool {
+    free_bytes < MIN_FREE_BYTES.min(size_bytes / 100)
 }
 
 /// See the module.
@@ -256,6 +267,15 @@ mod tests {
             (0, BUSY_TICKS, true, "RuntimeDown"),
         ] {
             assert_eq!(verdicts(failures, ticks, is_busy).await.concat(), expected, "{failures} {ticks} {is_busy}");
+        }
+    }
+
+    #[test]
+    fn a_few_free_blocks_leave_a_disk_full() {
+        for (free, size, expected) in
+            [(64 << 10, 16 << 30, true), (20 << 20, 16 << 30, false), (1 << 20, 8 << 20, false), (0, 0, false)]
+        {
+            assert_eq!(is_full(free, size), expected, "{free} of {size}");
         }
     }
 

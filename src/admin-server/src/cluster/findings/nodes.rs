@@ -16,7 +16,7 @@ const MAX_CAUSES: usize = 20;
 /// The time that the leader needs to taint the dead machines of a zone.
 const TAINT_DELAY: Duration = Duration::from_secs(10);
 
-/// Evictions free a few blocks of a full disk, so the agent's test passes. The node still takes no Pods.
+/// Such a node takes no Pods long before the agent's test of the disk fails.
 fn lacks_space(node: &Node) -> bool {
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.any(|it| it.type_ == "DiskPressure" && it.status == "True")
