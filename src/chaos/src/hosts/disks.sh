@@ -25,7 +25,7 @@ fill)
   # ext4 keeps what a failed call has allocated. It writes no data, so the image stays sparse.
   sync --file-system .
   # The free space says nothing afterwards: a master releases its reserve at once.
-    LC_ALL=C fallocate --length "$(stat -c %s "$image")" .filler 2>&1 | grep -q 'No space left'
+  LC_ALL=C fallocate --length "$(stat -c %s "$image")" .filler 2>&1 | grep -q 'No space left'
   ;;
 free) rm -f .filler ;;
 abort) echo "injected fault" >"/sys/fs/ext4/${device##*/}/trigger_fs_error" ;;
