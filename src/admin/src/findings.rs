@@ -4,7 +4,10 @@
 mod backups;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::world::format_time;
 use serde::{Deserialize, Serialize};
 
 use crate::network::NetworkStatus;
@@ -30,9 +33,14 @@ pub enum Area {
     Settings,
     Controllers,
     Operations,
+    /// What Barque installs, and workloads that lack replicas.
+    Workloads = 12,
+    /// Webhooks, aggregated APIs, and clients at their limits.
+    Api,
+    Notifications,
     /// One that only a later version knows.
     #[serde(other)]
-    Other,
+    Other = 11,
 }
 
 impl Area {
@@ -49,6 +57,9 @@ impl Area {
         Self::Settings,
         Self::Controllers,
         Self::Operations,
+        Self::Workloads,
+        Self::Api,
+        Self::Notifications,
     ];
 
     /// As in JSON.
@@ -57,7 +68,29 @@ impl Area {
     }
 }
 
-/// A problem, or something that could not be checked.
+/// How urgent something is. The names are those of Prometheus' convention.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// It normally ends by itself, as an upgrade does.
+    Info = 0,
+    /// Something does not run, or data is at risk.
+    Critical = 2,
+    /// It needs attention, though not at night. So does a severity that only a later version knows.
+    #[default]
+    #[serde(other)]
+    Warning = 1,
+}
+
+impl fmt::Display for Severity {
+    /// As in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(serde_json::json!(self).as_str().unwrap_or_default())
+    }
+}
+
+/// A problem, or something that could not be checked. Masters of 0.3.0 send only the first three fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Finding {
@@ -67,13 +100,73 @@ pub struct Finding {
     pub problem: String,
     /// What to do. Commands are in backticks.
     pub remedy: String,
+    /// The kind of problem, such as `MasterDown`.
+    #[serde(default)]
+    pub code: String,
+    /// Tells findings of one code apart. Unlike the text, it stays the same while the problem lasts.
+    #[serde(default)]
+    pub subject: String,
+    /// How urgent it is.
+    #[serde(default)]
+    pub severity: Severity,
+    /// When it began, or was first seen; RFC 3339.
+    #[serde(default)]
+    pub since: Option<String>,
+    /// The machines or objects that share the problem. A further one is reported again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objects: Vec<String>,
+    /// The workloads that lack replicas because of it, in a line.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub impact: String,
+}
+
+/// Nodes, users and other servers write parts of the texts, which end up on a terminal.
+fn one_line(text: impl AsRef<str>) -> String {
+    text.as_ref().replace(char::is_control, " ")
 }
 
 impl Finding {
-    /// Nodes and other servers write parts of the texts, which end up on a terminal.
+    /// The code of a check that could not run. While it stands, no finding of its area counts as resolved.
+    pub const NOT_CHECKED: &str = "NotChecked";
+
+    /// A warning without a code.
     pub fn new(area: Area, problem: impl AsRef<str>, remedy: impl AsRef<str>) -> Self {
-        let [problem, remedy] = [problem.as_ref(), remedy.as_ref()].map(|text| text.replace(char::is_control, " "));
-        Self { area, problem, remedy }
+        Self {
+            area,
+            problem: one_line(problem),
+            remedy: one_line(remedy),
+            code: String::new(),
+            subject: String::new(),
+            severity: Severity::Warning,
+            since: None,
+            objects: Vec::new(),
+            impact: String::new(),
+        }
+    }
+
+    /// Sets the code and the severity.
+    pub fn coded(self, code: &str, severity: Severity) -> Self {
+        Self { code: code.to_owned(), severity, ..self }
+    }
+
+    /// Sets the subject.
+    pub fn about(self, subject: impl AsRef<str>) -> Self {
+        Self { subject: one_line(subject), ..self }
+    }
+
+    /// Sets the objects.
+    pub fn shared_by(self, objects: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        Self { objects: objects.into_iter().map(one_line).collect(), ..self }
+    }
+
+    /// Sets the start, where the check knows it.
+    pub fn began(self, time: Option<Timestamp>) -> Self {
+        Self { since: time.map(format_time), ..self }
+    }
+
+    /// What identifies the problem from one evaluation to the next.
+    pub fn key(&self) -> String {
+        format!("{}/{}/{}", self.area.name(), self.code, self.subject)
     }
 }
 
@@ -89,6 +182,9 @@ pub struct Health {
     pub operations: Vec<Operation>,
     /// The Pod network.
     pub network: NetworkStatus,
+    /// Workloads that fail for reasons of their own. They are not in `problems`.
+    #[serde(default)]
+    pub applications: Vec<Finding>,
 }
 
 impl Health {

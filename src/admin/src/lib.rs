@@ -26,6 +26,7 @@ pub mod routes;
 pub mod settings;
 pub mod status;
 pub mod survival;
+pub mod timeline;
 pub mod token;
 pub mod transport;
 pub mod user_kubeconfig;

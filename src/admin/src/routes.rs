@@ -14,6 +14,7 @@ use crate::messages::*;
 use crate::network::NetworkStatus;
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
+use crate::timeline::Timeline;
 use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
 use crate::volumes::{CheckMove, VolumeList};
 
@@ -40,6 +41,9 @@ routes! {
     GetFullStatus { full: bool, bucket: bool } = GET "/cluster" if "full" => 200 Status, Url, Always;
     /// Another master's part in it.
     GetOwnHealth {} = POST "/cluster/health/own" => 200 OwnHealth, Master, Always;
+    /// What has happened from `since` until `until`, which are RFC 3339 or empty. It needs no quorum.
+    #[non_exhaustive]
+    GetTimeline { since: String, until: String } = GET "/cluster/timeline" => 200 Timeline, Url, Always;
     /// The unfinished operations.
     ListOperations {} = GET "/cluster/operations" => 200 OperationList, Url, Always;
     /// Cancels the operations of a kind. Those of a kind with a command of its own are refused.

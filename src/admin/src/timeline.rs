@@ -1,0 +1,67 @@
+//! What has happened in a cluster, as `/barque/v1/cluster/timeline` lists it.
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::world::format_time;
+use serde::{Deserialize, Serialize};
+
+use crate::findings::Severity;
+
+/// What an entry is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Kind {
+    /// A finding began, grew or ended.
+    Problem,
+    /// The same for a workload that fails for reasons of its own.
+    Application,
+    /// The quorum was lost for a time.
+    Outage,
+    /// A master became the leader.
+    Leader,
+    /// An operation began or ended, or the settings changed.
+    Operation,
+    /// A release was applied, judged or rolled back.
+    Release,
+    /// Pods or an address left a node.
+    Failover,
+    /// One that only a later version knows.
+    #[serde(other)]
+    Other,
+}
+
+/// One thing that happened. Masters store it in this form.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Entry {
+    /// When, RFC 3339. For an outage, when it began.
+    pub time: String,
+    /// What it is about.
+    pub kind: Kind,
+    /// How urgent it was.
+    pub severity: Severity,
+    /// One line.
+    pub text: String,
+    /// The length of an outage, or of a problem that has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds: Option<u64>,
+}
+
+impl Entry {
+    /// Without a length.
+    pub fn new(time: Timestamp, kind: Kind, severity: Severity, text: impl AsRef<str>) -> Self {
+        Self { time: format_time(time), kind, severity, text: text.as_ref().replace(char::is_control, " "), seconds: None }
+    }
+}
+
+/// The entries of a period.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Timeline {
+    /// Oldest first.
+    pub entries: Vec<Entry>,
+    /// Why entries of the period may be missing, in a line each.
+    pub warnings: Vec<String>,
+}
