@@ -1,6 +1,7 @@
 //! The web console in a real browser.
 
 mod command;
+mod diagnosis;
 mod repairs;
 
 use std::path::PathBuf;
@@ -278,6 +279,10 @@ async fn the_console_shows_the_cluster_live() {
     browser.click("a[href='#/events']").await;
     browser.await_text("main", &["SuccessfulCreate", "LeaderElection"]).await;
     Repairs { browser: &browser, client: &client, namespace: &namespace, name: "direct" }.run(runs_pods).await;
+    visit(&browser, "timeline", &["What happened", "newest first"]).await;
+    diagnosis::pods_show_why_they_ended(&browser, &client, &namespace).await;
+    diagnosis::problems_are_ranked_and_never_guessed(&browser).await;
+    diagnosis::the_timeline_filters_and_falls_back(&browser).await;
     assert_no_faults(&browser).await;
 
     // The token is gone with the page.
@@ -294,6 +299,8 @@ async fn the_console_shows_the_cluster_live() {
     let _ = client.post(bindings, &binding).await.unwrap().expect(201);
     log_in(&browser, &url, "viewer-token").await;
     browser.await_text("main", &["Masters cannot be shown", "cannot get path"]).await;
+    browser.await_text("#findings", &["not checked", "Problems cannot be shown"]).await;
+    visit(&browser, "timeline", &["The timeline cannot be shown", "cannot get path"]).await;
     browser.click("a[href='#/pods']").await;
     browser.await_text("main", &["talker"]).await;
     press(&browser, &format!("a[href='#/pods/{namespace}/talker']")).await;

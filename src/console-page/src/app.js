@@ -113,7 +113,7 @@ window.addEventListener("hashchange", () => {
   if (acceptLink()) enter(savedKey());
   if (!state) return;
   saveNamespace(state.namespace);
-  Object.assign(state, { filter: "", revealed: false });
+  Object.assign(state, { filter: "", until: "", entryKind: "", revealed: false });
   show("main");
   window.scrollTo(0, 0);
   render();

@@ -60,6 +60,11 @@ export function table(headings, rows, empty = "Nothing here.") {
       h("tbody", null, rows.map((cells) => h("tr", null, cells.map((cell) => h("td", null, cell)))))));
 }
 
+// `options` are pairs of a value and its text.
+export const select = (id, label, options, current, chosen) =>
+  h("select", { id, "aria-label": label, onchange: (event) => chosen(options[event.target.selectedIndex][0]) },
+    options.map(([value, text]) => h("option", { value, selected: value === current }, text)));
+
 export const badge = (text, tone) => h("span", { class: `badge ${tone}` }, text);
 
 export function card(title, pairs, properties = {}) {

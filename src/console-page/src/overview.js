@@ -1,20 +1,17 @@
 // The first page: what is broken, the masters, and when writes stalled.
 
-import { json } from "./api.js";
 import { backupSummary } from "./backups.js";
 import { badge, card, h } from "./dom.js";
+import { failovers, stallBadge } from "./failovers.js";
 import { DEPLOYMENTS, NODES, PODS, SERVICES, SLICES } from "./kinds.js";
 import { isReady, zoneOf } from "./nodes.js";
 import { byName, eventTable, latestEvents, podTable, unavailable } from "./parts.js";
+import { problemPanel } from "./problems.js";
 import { backendsOf } from "./services.js";
 import { groupBy, podStatus, workloadStatus } from "./status.js";
-import { changeTable, stallBadge, timeline } from "./timeline.js";
 import { UNKNOWN, bytes } from "./units.js";
 
 const SHOWN = 10;
-const STATUS_PATH = "/barque/v1/cluster?full=true";
-const STATUS_PERIOD_MS = 15_000;
-const SPANS = [[5, "5 minutes"], [15, "15 minutes"], [60, "1 hour"], [360, "6 hours"]];
 
 function masterCard(group, master, isStale) {
   // A master without a quorum may go on calling itself leader.
@@ -61,28 +58,6 @@ function numbers(state, pods) {
     tile("services", "services", [SERVICES, SLICES], "Services with endpoints", share(SERVICES, (service) => backends(service).tone !== "bad", "bad")));
 }
 
-function failovers(state, group) {
-  return [
-    h("h2", null, `Failovers as seen by ${group.answeredBy} `,
-      h("select", { id: "span", "aria-label": "Time span", onchange: (event) => state.set({ minutes: Number(event.target.value) }) },
-        SPANS.map(([minutes, text]) => h("option", { value: minutes, selected: state.minutes === minutes }, text)))),
-    timeline(group, state.minutes),
-    h("div", { id: "changes" }, changeTable(group)),
-  ];
-}
-
-// The problems of `barque cluster status`; nothing for users who may not see it.
-function findings(state) {
-  const status = state.poll(STATUS_PATH, () => json(STATUS_PATH), STATUS_PERIOD_MS);
-  if (!status.loaded) return null;
-  const all = status.value.findings || status.value.problems.map((problem) => ({ problem }));
-  const verdict = status.error ? badge("not current", "faint") : all.length > 0 ? badge(`${all.length} found`, "bad") : badge("none", "good");
-  return [
-    h("h2", null, "Problems ", verdict),
-    all.map(({ problem, remedy }) => h("p", { class: "finding" }, problem, remedy && h("div", { class: "faint" }, `Fix: ${remedy}`))),
-  ];
-}
-
 export function overview(state) {
   const nodes = state.watch(NODES);
   const pods = groupBy(state.watch(PODS).list(), (pod) => podStatus(pod, nodes).category);
@@ -93,7 +68,7 @@ export function overview(state) {
   return [
     h("h2", null, state.namespace ? `Namespace ${state.namespace}` : "Cluster", deadZones.map(([zone]) => [" ", badge(`zone ${zone} is down`, "bad")])),
     numbers(state, pods),
-    h("div", { id: "findings" }, findings(state)),
+    h("div", { id: "findings" }, problemPanel(state)),
     h("div", { class: "content" }, troubled && [
       h("h2", null, "Pods in trouble", troubled.length > SHOWN && ` (first ${SHOWN} of ${troubled.length})`),
       podTable(state, troubled.slice(0, SHOWN)),

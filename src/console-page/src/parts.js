@@ -6,6 +6,7 @@ import { badge, h, table } from "./dom.js";
 import { edit } from "./editor.js";
 import { EVENTS, NODES, PODS, apiPath, pagePath, qualified } from "./kinds.js";
 import { podStatus } from "./status.js";
+import { terminationLines } from "./terminations.js";
 import { age, bytes, cores, quantity } from "./units.js";
 
 export const MAX_ROWS = 500;
@@ -31,7 +32,7 @@ export function filtered(state, items, textOf, show) {
   const found = items.filter((item) => words.every((word) => textOf(item).toLowerCase().includes(word)));
   return [
     h("div", { class: "filter" },
-      h("input", { type: "search", placeholder: "Filter by words", "aria-label": "Filter", oninput: (event) => state.set({ filter: event.target.value }) }),
+      h("input", { type: "search", placeholder: "Filter by words", "aria-label": "Filter", value: state.filter, oninput: (event) => state.set({ filter: event.target.value }) }),
       h("span", { class: "faint" }, found.length > MAX_ROWS ? `first ${MAX_ROWS} of ${found.length}` : found.length)),
     show(found.slice(0, MAX_ROWS)),
   ];
@@ -54,7 +55,8 @@ export function podTable(state, pods) {
   const rows = pods.sort(byName).slice(0, MAX_ROWS).map((pod) => {
     const status = podStatus(pod, nodes);
     const { cpu, memory } = status.isOutdated ? {} : usage(pod);
-    return [pod.metadata.namespace, link(PODS, pod.metadata), statusBadge(status), status.ready, status.restarts,
+    const ends = terminationLines(pod).map((line) => h("div", { class: "termination prose faint" }, line));
+    return [pod.metadata.namespace, link(PODS, pod.metadata), [statusBadge(status), ends], status.ready, status.restarts,
       cores(cpu), bytes(memory), link(NODES, { name: pod.spec.nodeName }), created(pod)];
   });
   return unavailable(state.watch(PODS), "Pods") || [

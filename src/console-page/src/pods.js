@@ -2,32 +2,43 @@
 
 import { act, button } from "./actions.js";
 import { json, may, stream } from "./api.js";
-import { card, h } from "./dom.js";
+import { badge, card, h, table } from "./dom.js";
 import { NODES, PODS, apiPath, qualified } from "./kinds.js";
 import { byName, created, filtered, link, objectPage, podTable, statusBadge } from "./parts.js";
 import { shellPanel } from "./shell.js";
 import { condition, podStatus } from "./status.js";
+import { containersOf, disruptionText, terminationLines, terminationText } from "./terminations.js";
+import { age, dateTime } from "./units.js";
 
 const LOG_CHARACTERS = 400_000;
 const LOG_RETRY_MS = 1_000;
 
-const containers = (pod) => [...pod.spec.containers, ...pod.spec.initContainers || []];
-const containerStatus = (pod, name) => [...pod?.status?.containerStatuses || [], ...pod?.status?.initContainerStatuses || []].find((c) => c.name === name);
+const containerStatus = (pod, name) => pod && containersOf(pod).find((c) => c.name === name)?.status;
 
 export function podList(state) {
   const nodes = state.watch(NODES);
   const words = (pod) => {
     const { category, text } = podStatus(pod, nodes);
-    return `${qualified(pod.metadata)} ${category} ${text} ${pod.spec.nodeName || ""}`;
+    return `${qualified(pod.metadata)} ${category} ${text} ${pod.spec.nodeName || ""} ${terminationLines(pod).join(" ")}`;
   };
   return filtered(state, state.watch(PODS).list().sort(byName), words, (shown) => podTable(state, shown));
 }
 
-function containerCard(pod, { name, image }, isOutdated) {
-  const status = containerStatus(pod, name);
+function containerCard({ name, image, role, status }, isOutdated) {
   const [phase, detail] = Object.entries(status?.state || {})[0] || [];
-  return card(name, [["Image", image], [isOutdated ? "Last reported" : "State", detail?.reason || phase],
+  return card([name, role && badge(role, "faint")], [["Image", image], [isOutdated ? "Last reported" : "State", detail?.reason || phase],
     ["Ready", isOutdated ? "unknown" : status?.ready ? "yes" : "no"], ["Restarts", status?.restartCount ?? 0]]);
+}
+
+function terminationSection(pod) {
+  const rows = containersOf(pod).flatMap((container) => {
+    const { name, role, status } = container;
+    return [["current", status?.state?.terminated], ["previous", status?.lastState?.terminated]].filter(([, end]) => end).map(([run, end]) => [
+      [name, " ", role && badge(role, "faint")], run, h("span", { class: end.exitCode !== 0 && "bad" }, terminationText(pod, container, end)),
+      end.finishedAt && h("time", null, `${dateTime(end.finishedAt)}, ${age(end.finishedAt)} ago`), h("div", { class: "message prose mono" }, end.message),
+    ]);
+  });
+  return rows.length > 0 && [h("h2", null, "Why containers ended"), table(["Container", "Run", "Reason", "Ended", "Message"], rows)];
 }
 
 export const podPage = (state, namespace, name) => objectPage(state, PODS, { namespace, name }, (pod) => {
@@ -38,12 +49,13 @@ export const podPage = (state, namespace, name) => objectPage(state, PODS, { nam
     statusBadge(status),
     h("div", { class: "actions" },
       may("delete", PODS, pod.metadata) && button(state, "Delete", () => act(state, `Delete Pod ${qualified(pod.metadata)}`, remove)),
-      pod.status?.message || condition(pod, "PodScheduled")?.message),
+      disruptionText(pod) || condition(pod, "PodScheduled")?.message),
     h("div", { class: "cards" },
       card("Placement", [["Node", link(NODES, { name: pod.spec.nodeName })], ["Address", pod.status?.podIP], ["Service account", pod.spec.serviceAccountName], ["Age", created(pod)]]),
-      containers(pod).map((container) => containerCard(pod, container, status.isOutdated))),
+      containersOf(pod).map((container) => containerCard(container, status.isOutdated))),
+    h("div", { id: "terminations" }, terminationSection(pod)),
     // Always there, so that the log's panel keeps its place.
-    h("div", null, may("create", PODS, pod.metadata, "exec") && [h("h2", null, "Shell"), state.panel(`shell/${uid}`, () => shellPanel(pod, containers(pod)))]),
+    h("div", null, may("create", PODS, pod.metadata, "exec") && [h("h2", null, "Shell"), state.panel(`shell/${uid}`, () => shellPanel(pod, containersOf(pod)))]),
     h("h2", null, "Logs"),
     state.panel(`log/${uid}`, () => logPanel(state, pod)),
   ];
@@ -53,7 +65,7 @@ export const podPage = (state, namespace, name) => objectPage(state, PODS, { nam
 function logPanel(state, pod) {
   const text = h("pre", { class: "log", id: "log", tabindex: 0 });
   const problem = h("span", { class: "bad" });
-  const choice = h("select", { "aria-label": "Container", onchange: reload }, containers(pod).map(({ name }) => h("option", { value: name }, name)));
+  const choice = h("select", { "aria-label": "Container", onchange: reload }, containersOf(pod).map(({ name }) => h("option", { value: name }, name)));
   const previous = h("input", { type: "checkbox", id: "previous", onchange: reload });
   const hasEnded = () => previous.checked || !containerStatus(state.watch(PODS).get(pod.metadata), choice.value)?.state?.running;
   let current = new AbortController();

@@ -113,15 +113,15 @@ export class Poll {
   value;
   #closed = false;
 
-  constructor(load, periodMs, changed) {
-    this.#run(load, periodMs, changed);
+  constructor(load, periodMs, changed, retryMs = RETRY_MS) {
+    this.#run(load, periodMs, changed, retryMs);
   }
 
   close() {
     this.#closed = true;
   }
 
-  async #run(load, periodMs, changed) {
+  async #run(load, periodMs, changed, retryMs) {
     while (!this.#closed) {
       try {
         Object.assign(this, { value: await load(), loaded: true, refused: false, error: "" });
@@ -130,7 +130,7 @@ export class Poll {
         if (this.refused) Object.assign(this, { value: undefined, loaded: false });
       }
       changed();
-      await pause(this.refused ? REFUSED_RETRY_MS : this.error ? RETRY_MS : periodMs);
+      await pause(this.refused ? REFUSED_RETRY_MS : this.error ? retryMs : periodMs);
     }
   }
 }

@@ -9,6 +9,9 @@ export class State {
   filter = "";
   revealed = false;
   minutes = 15;
+  hours = 24;
+  until = "";
+  entryKind = "";
   tasks = [];
   isStale = false;
   // Polls and panels, which live for as long as the view asks for them.
@@ -49,8 +52,8 @@ export class State {
     return this.kept.get(key);
   }
 
-  poll(key, load, periodMs) {
-    return this.#keep(key, () => new Poll(load, periodMs, this.#changed));
+  poll(key, load, periodMs, retryMs) {
+    return this.#keep(key, () => new Poll(load, periodMs, this.#changed, retryMs));
   }
 
   // A placeholder for an element that updates itself; see `sync`.

@@ -1,62 +1,61 @@
-// Failovers as a drawing and a table: a lane for each master, a bar where it led,
-// and red where writes stalled.
+// What the cluster has recorded, as `barque cluster timeline` lists it.
 
-import { badge, h, svg, table } from "./dom.js";
-import { duration } from "./units.js";
+import { json } from "./api.js";
+import { h, select, table } from "./dom.js";
+import { failovers } from "./failovers.js";
+import { filtered, notice, unavailable } from "./parts.js";
+import { severityBadge } from "./problems.js";
+import { dateTime, elapsed } from "./units.js";
 
-const WIDTH = 1000;
-const LEFT = 110;
-const RIGHT = WIDTH - 10;
-const LANE = 22;
-const SHOWN = 20;
+const PATH = "/barque/v1/cluster/timeline";
+const PERIOD_MS = 30_000;
+// For more than a day, which may be a large response.
+const SLOW_PERIOD_MS = 300_000;
+const RETRY_MS = 5_000;
+const HOURS = [[1, "1 hour"], [6, "6 hours"], [24, "24 hours"], [72, "3 days"], [168, "7 days"], [720, "30 days"]];
+const KINDS = ["problem", "application", "outage", "leader", "operation", "release", "failover"];
 
-// `withoutLeaderMs` is not used: it leaves out the time to detect the failure.
-function elections({ changes, at }) {
-  return changes.map(({ agoMs, leader, previous, term, writeGapMs }) => {
-    const what = !previous ? "was found leading" : previous === leader ? "was elected again" : `took over from ${previous}`;
-    return { at: at - agoMs, leader, term, text: `${leader} ${what}`, gapMs: writeGapMs };
+async function load(hours, until) {
+  const end = until ? new Date(until) : new Date();
+  const start = new Date(end - hours * 3_600_000);
+  // Open-ended by default, or a slow clock here would hide the newest entries.
+  const query = new URLSearchParams({ since: start.toISOString(), until: until && end.toISOString() });
+  const { entries, warnings } = await json(`${PATH}?${query}`).catch((error) => {
+    if (error.status === 404) error.message = "this master runs an older version, which keeps none";
+    throw error;
   });
+  return { entries: entries.reverse(), warnings, start, end };
 }
 
-function outages({ quorum, at }) {
-  const past = (quorum?.outages || []).map(({ agoMs, durationMs }) => ({ at: at - agoMs, text: "quorum restored", gapMs: durationMs }));
-  return quorum?.confirmed === false ? [...past, { at, text: "no quorum, ongoing", gapMs: quorum.confirmedAgoMs }] : past;
-}
+const row = ({ time, kind, severity, text, seconds }) => [
+  h("time", { title: time }, dateTime(time)), severityBadge({ severity }), kind, h("div", { class: "prose" }, text),
+  Number.isFinite(seconds) && h("time", { class: kind === "outage" && "bad" }, elapsed(seconds * 1_000)),
+];
 
-// It ends at the master's last response: who has led since is not known.
-export function timeline(group, minutes) {
-  const span = minutes * 60_000;
-  const from = group.at - span;
-  const terms = elections(group);
-  const names = [...new Set([...group.masters.map((master) => master.name), ...terms.map((term) => term.leader)])].sort();
-  const x = (time) => LEFT + (Math.max(time - from, 0) / span) * (RIGHT - LEFT);
-  const bar = (style, start, end, y, height, title) =>
-    end >= from && svg("rect", { class: style, x: x(start), y, width: Math.max(2, x(end) - x(start)), height }, svg("title", null, title));
-  const base = names.length * LANE + 10;
-  return svg("svg", { class: "timeline", viewBox: `0 0 ${WIDTH} ${base + 20}`, role: "img", "aria-label": "Who led when" },
-    names.map((name, lane) => [svg("text", { x: 8, y: lane * LANE + 19 }, name), bar("lane", from, group.at, lane * LANE + 8, LANE - 8, name)]),
-    terms.map(({ at, leader, term }, index) =>
-      bar("led", at, terms[index + 1]?.at ?? group.at, names.indexOf(leader) * LANE + 8, LANE - 8, `${leader} led in term ${term}`)),
-    [...terms, ...outages(group)].filter(({ gapMs }) => gapMs)
-      .map(({ at, gapMs }) => bar("gap", at - gapMs, at, 4, names.length * LANE, `writes stalled for ${duration(gapMs)}`)),
-    svg("line", { class: "axis", x1: LEFT, x2: RIGHT, y1: base, y2: base }),
-    ["start", "middle", "middle", "middle", "end"].map((anchor, step) => {
-      const time = from + (span * step) / 4;
-      return svg("text", { x: x(time), y: base + 14, "text-anchor": anchor }, new Date(time).toLocaleTimeString());
-    }));
-}
-
-// The longest stall of the last minutes, if there was any.
-export function stallBadge(group, minutes) {
-  const recent = [...elections(group), ...outages(group)].filter(({ at, gapMs }) => gapMs && at >= group.at - minutes * 60_000);
-  const [longest] = recent.sort((a, b) => b.gapMs - a.gapMs);
-  return longest && badge(`writes stalled for ${duration(longest.gapMs)} at ${new Date(longest.at - longest.gapMs).toLocaleTimeString()}`, "warn");
-}
-
-export function changeTable(group) {
-  const rows = [...elections(group), ...outages(group)].sort((a, b) => b.at - a.at).slice(0, SHOWN).map(({ at, text, term, gapMs }) => [
-    new Date(at).toLocaleTimeString(), text, term,
-    Number.isFinite(gapMs) ? h("span", { class: "bad" }, duration(gapMs)) : h("span", { class: "faint" }, "not measured"),
+function entryTable(state, { entries, start, end }) {
+  const wanted = entries.filter(({ kind }) => !state.entryKind || kind === state.entryKind);
+  return filtered(state, wanted, ({ severity, kind, text }) => `${severity} ${kind} ${text}`, (shown) => [
+    h("p", { class: "faint" }, `From ${dateTime(start)} to ${dateTime(end)}, local time, newest first.`),
+    table(["Time", "Severity", "Kind", "What happened", "Lasted"], shown.map(row), entries.length > 0 ? "No entry matches." : "No entries."),
   ]);
-  return table(["Time", "What happened", "Term", "Writes stalled for"], rows, "No change has been seen.");
+}
+
+export function timelinePage(state) {
+  const { hours, until, entryKind } = state;
+  const source = state.poll(`${PATH}/${hours}/${until}`, () => load(hours, until), hours > 24 ? SLOW_PERIOD_MS : PERIOD_MS, RETRY_MS);
+  const group = state.health.leadership.value;
+  return [
+    h("h2", null, "Timeline"),
+    h("div", { class: "actions", hidden: source.refused },
+      select("kind", "Kind", [["", "All kinds"], ...KINDS.map((kind) => [kind, kind])], entryKind, (value) => state.set({ entryKind: value })),
+      select("period", "Period", HOURS, hours, (value) => state.set({ hours: value })),
+      h("label", null, until ? "until " : "until now, or ",
+        h("input", { type: "datetime-local", id: "until", onchange: (event) => state.set({ until: event.target.value }) }))),
+    h("div", null, unavailable(source, "The timeline") || [
+      source.error && notice(`Not current: ${source.error}`),
+      group?.quorum?.confirmed === false && notice("There is no quorum now. An outage is recorded once it ends."),
+      source.value.warnings.map((warning) => notice(warning)),
+    ]),
+    h("div", { id: "entries" }, source.loaded ? entryTable(state, source.value) : source.error && group && failovers(state, group)),
+  ];
 }

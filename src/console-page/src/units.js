@@ -32,6 +32,25 @@ export function duration(ms) {
   return ms < 120_000 ? `${rounded(ms / 1_000)} s` : `${rounded(ms / 60_000)} min`;
 }
 
+// To the second for short times: "3 min 30 s", "12 min", "5 h 2 min".
+export function elapsed(ms) {
+  if (!Number.isFinite(ms)) return UNKNOWN;
+  const seconds = Math.max(0, Math.floor(ms / 1_000));
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3_600)];
+  const rest = (count, unit) => (count ? ` ${count} ${unit}` : "");
+  if (hours >= 48) return `${Math.floor(hours / 24)} days`;
+  if (hours) return `${hours} h${rest(minutes % 60, "min")}`;
+  return minutes ? `${minutes} min${rest(minutes < 10 && seconds % 60, "s")}` : `${seconds} s`;
+}
+
+const DATE_TIME = new Intl.DateTimeFormat(undefined, { weekday: "short", month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit" });
+
+// In the browser's time zone.
+export function dateTime(time) {
+  const date = new Date(time);
+  return Number.isNaN(date.getTime()) ? UNKNOWN : DATE_TIME.format(date);
+}
+
 // How long ago, as kubectl says it.
 export function age(time) {
   const seconds = Math.max(0, Math.floor((Date.now() - new Date(time).getTime()) / 1000));

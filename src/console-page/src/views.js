@@ -9,6 +9,7 @@ import { podList, podPage } from "./pods.js";
 import { releaseList, releasePage } from "./releases.js";
 import { resourceView } from "./resources.js";
 import { ingressList, serviceList, servicePage } from "./services.js";
+import { timelinePage } from "./timeline.js";
 import { workloadList, workloadPage } from "./workloads.js";
 
 const eventList = (state) =>
@@ -16,6 +17,7 @@ const eventList = (state) =>
 
 export function view(state, [section, ...rest]) {
   switch (section) {
+    case "timeline": return timelinePage(state);
     case "nodes": return rest.length === 1 ? nodePage(state, ...rest) : nodeList(state);
     case "releases": return rest.length >= 2 ? releasePage(state, ...rest) : releaseList(state);
     case "workloads": return rest.length === 3 ? workloadPage(state, ...rest) : workloadList(state);

@@ -219,6 +219,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
     browser
         .await_text("#findings", &[&format!("{} does not respond", leader.name), "nodes are not ready", "Fix: "])
         .await;
+    browser.await_text(".finding time", &["for "]).await;
     picture(&browser, "console-outage.png").await;
     visit(&browser, "services/default/web", &["4/6 ready", "Node unreachable"]).await;
     picture(&browser, "console-service.png").await;

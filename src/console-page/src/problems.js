@@ -1,0 +1,50 @@
+// The findings of `barque cluster status`, and who is told of them.
+
+import { json } from "./api.js";
+import { badge, h } from "./dom.js";
+import { notice, unavailable } from "./parts.js";
+import { dateTime, elapsed } from "./units.js";
+
+const PATH = "/barque/v1/cluster?full=true";
+const PERIOD_MS = 15_000;
+const MAX_FINDINGS = 50;
+const MAX_APPLICATIONS = 10;
+
+// A missing or unknown severity counts as a warning.
+const rank = ({ severity }) => (severity === "critical" ? 0 : severity === "info" ? 2 : 1);
+const tone = (item) => ["bad", "warn", "faint"][rank(item)];
+export const severityBadge = (item) => item.severity && badge(item.severity, tone(item));
+
+const worstFirst = (findings) => [...findings].sort((a, b) => rank(a) - rank(b));
+const countBadge = (findings) => badge(`${findings.length} found`, tone(worstFirst(findings)[0]));
+
+// Ages end at `checkedAt`: whether a problem has lasted beyond that is not known.
+function findingList(findings, limit, checkedAt) {
+  return [
+    worstFirst(findings).slice(0, limit).map(({ severity, problem, since, impact, remedy }) => h("div", { class: "finding" },
+      h("div", null, severityBadge({ severity }), " ", problem, " ",
+        since && h("time", { class: "faint", title: `since ${dateTime(since)}` }, `for ${elapsed(checkedAt - Date.parse(since))}`)),
+      impact && h("div", null, `Impact: ${impact}`),
+      remedy && h("div", { class: "faint" }, `Fix: ${remedy}`))),
+    findings.length > limit && h("p", { class: "faint" }, `First ${limit} of ${findings.length}; see barque cluster status.`),
+  ];
+}
+
+export function problemPanel(state) {
+  const status = state.poll(PATH, async () => ({ ...await json(PATH), checkedAt: Date.now() }), PERIOD_MS);
+  if (!status.loaded) return [h("h2", null, "Problems ", badge("not checked", "faint")), unavailable(status, "Problems")];
+  // Masters up to 0.3.0 send no `applications`.
+  const { problems, findings = problems.map((problem) => ({ problem })), applications, summary, checkedAt } = status.value;
+  const isPartial = !applications || [...findings, ...applications].some(({ code }) => code === "NotChecked");
+  const doubt = status.error || state.isStale ? "not current" : isPartial && "partly checked";
+  return [
+    h("h2", null, "Problems ", findings.length > 0 ? countBadge(findings) : !doubt && badge("none", "good"), " ", doubt && badge(doubt, "warn")),
+    status.error && notice(`Last checked ${dateTime(checkedAt)}: ${status.error}`),
+    findingList(findings, MAX_FINDINGS, checkedAt),
+    applications
+      ? h("p", { id: "notifications", class: !summary.notifications && "warn" }, "Notifications: ", summary.notifications || "nobody is notified; see docs/operate/notifications.md")
+      : h("p", { class: "faint" }, "This master runs an older version, which does not report on workloads or notifications."),
+    applications?.length > 0 && h("div", { id: "applications" },
+      h("h2", null, "Failing applications ", countBadge(applications)), findingList(applications, MAX_APPLICATIONS, checkedAt)),
+  ];
+}
