@@ -29,7 +29,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity, Uri};
@@ -39,6 +39,8 @@ use crate::agent_address::AgentAddress;
 
 /// How long an agent may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same with the TLS handshake: a hung agent still accepts.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The head start of a node's internal address over its external one.
 const EXTERNAL_DELAY: Duration = Duration::from_millis(300);
 /// Period and timeout of pings, which end pooled connections to Pods on a dead node.
@@ -206,14 +208,8 @@ impl NodeStreams {
 
     /// Connects at whichever address presents the node's certificate first.
     async fn dial_any(&self, node: &str, address: &AgentAddress) -> Result<Channel, String> {
-        let began = Instant::now();
         let internal = self.dial(node, &address.internal, address.port);
-        let Some(external) = &address.external else {
-            const HINT: &str = "; if it is behind NAT, set externalAddress or dialOut in its agent.yaml";
-            return internal
-                .await
-                .map_err(|error| if began.elapsed() < CONNECT_TIMEOUT { error } else { error + HINT });
-        };
+        let Some(external) = &address.external else { return internal.await };
         let delayed = async {
             sleep(EXTERNAL_DELAY).await;
             self.dial(node, external, address.port).await
@@ -226,7 +222,15 @@ impl NodeStreams {
 
     async fn dial(&self, node: &str, host: &str, port: u16) -> Result<Channel, String> {
         let endpoint = self.endpoint(node, host, port)?;
-        endpoint.connect().await.map_err(|error| format!("at {host}: {}", chain(&error)))
+        let cause = match timeout(HANDSHAKE_TIMEOUT, endpoint.connect()).await {
+            Ok(Ok(channel)) => return Ok(channel),
+            Ok(Err(error)) if is_timeout(&error) => {
+                "the connection timed out (a firewall drops it, or this master has no route to that address)".to_owned()
+            }
+            Ok(Err(error)) => chain(&error),
+            Err(_) => "the TLS handshake timed out".to_owned(),
+        };
+        Err(format!("at {host}, TCP port {port}: {cause}"))
     }
 
     fn endpoint(&self, node: &str, host: &str, port: u16) -> Result<Endpoint, String> {
@@ -250,7 +254,7 @@ impl NodeProxy for NodeStreams {
     fn page(&self, node: &str, path: &str) -> BoxFuture<'_, Result<Option<String>, StatusError>> {
         let (node, path) = (node.to_owned(), path.to_owned());
         Box::pin(async move {
-            let page = tokio::time::timeout(PAGE_TIMEOUT, self.get(&node, &path)).await;
+            let page = timeout(PAGE_TIMEOUT, self.get(&node, &path)).await;
             page.unwrap_or_else(|_| Err(unreachable_node(&node, "the request timed out")))
         })
     }
@@ -325,6 +329,11 @@ impl PodDialer for NodeStreams {
             }
         }
     }
+}
+
+fn is_timeout(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
+    causes.any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::TimedOut))
 }
 
 fn port_messages(

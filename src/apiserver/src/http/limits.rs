@@ -27,6 +27,9 @@ use crate::pipeline::Pipeline;
 const HANDSHAKE_DIVISOR: usize = 26;
 /// Between two log lines about refusals.
 const LOG_PERIOD: Duration = Duration::from_secs(30);
+/// A user counts as at its limit for this long after a refusal, and then while it would be refused again.
+const REFUSAL_HOLD: Duration = Duration::from_secs(20);
+const MAX_REFUSED_USERS: usize = 64;
 const STREAMS: &str = "streams";
 const CONNECTIONS: &str = "connections";
 
@@ -43,6 +46,15 @@ pub(super) struct Limits {
     open: Arc<Mutex<Open>>,
     refusals: Family<[(&'static str, &'static str); 1], Counter>,
     logged_at: Mutex<Option<Instant>>,
+    /// The last refusal, by limit and user name.
+    refused: Mutex<BTreeMap<(&'static str, String), Refusal>>,
+}
+
+struct Refusal {
+    pool: Arc<Pool>,
+    user: Arc<User>,
+    may_use_reserve: bool,
+    at: Instant,
 }
 
 #[derive(Default)]
@@ -93,6 +105,7 @@ impl Limits {
             open: Arc::default(),
             refusals,
             logged_at: Mutex::default(),
+            refused: Mutex::default(),
         }
     }
 
@@ -125,6 +138,12 @@ impl Limits {
         self.take(&self.streams, STREAMS, pipeline, &user).await
     }
 
+    pub(super) fn users_at_limit(&self, now: Instant) -> Vec<(&'static str, String)> {
+        let mut refused = self.refused.lock();
+        refused.retain(|_, it| now - it.at < REFUSAL_HOLD || it.pool.is_exhausted_for(&it.user, it.may_use_reserve));
+        refused.keys().cloned().collect()
+    }
+
     async fn take(
         &self,
         pool: &Arc<Pool>,
@@ -133,11 +152,19 @@ impl Limits {
         user: &Arc<User>,
     ) -> Result<Reservation, StatusError> {
         let place = pool.reservation(user);
-        if place.grow(1)
-            || (user.node().is_some() || Box::pin(is_cluster_admin(pipeline, user)).await) && place.grow_into_reserve(1)
-        {
+        if place.grow(1) {
             return Ok(place);
         }
+        let may_use_reserve = user.node().is_some() || Box::pin(is_cluster_admin(pipeline, user)).await;
+        if may_use_reserve && place.grow_into_reserve(1) {
+            return Ok(place);
+        }
+        let (mut refused, key) = (self.refused.lock(), (what, user.name.clone()));
+        if refused.len() < MAX_REFUSED_USERS || refused.contains_key(&key) {
+            let (pool, user) = (Arc::clone(pool), Arc::clone(user));
+            refused.insert(key, Refusal { pool, user, may_use_reserve, at: Instant::now() });
+        }
+        drop(refused);
         self.refusals.get_or_create(&[("limit", what)]).inc();
         let mut logged_at = self.logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_PERIOD) {
@@ -174,6 +201,18 @@ mod tests {
             }
             connections.push(slot);
         }
+    }
+
+    #[tokio::test]
+    async fn a_user_is_at_its_limit_until_it_lets_go() {
+        let cluster = Cluster::start().await.with_roles().await;
+        let options = ServerOptions { max_streams: 30, max_connections: 30, ..ServerOptions::default() };
+        let limits = Limits::new(&options, &mut Registry::default());
+        let (streams, _connections) = leak(&limits, cluster.api.pipeline(), user("ann", "viewers")).await;
+        let later = Instant::now() + REFUSAL_HOLD;
+        assert_eq!(limits.users_at_limit(later), [(CONNECTIONS, "ann".to_owned()), (STREAMS, "ann".to_owned())]);
+        drop(streams);
+        assert_eq!(limits.users_at_limit(later), [(CONNECTIONS, "ann".to_owned())]);
     }
 
     #[tokio::test]

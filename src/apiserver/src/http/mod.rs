@@ -283,6 +283,11 @@ impl Api {
         &self.pipeline
     }
 
+    /// The users that are being refused, each after its limit: `streams` or `connections`.
+    pub fn users_at_limit(&self) -> Vec<(&'static str, String)> {
+        self.limits.users_at_limit(tokio::time::Instant::now())
+    }
+
     /// Answers a request; needs no socket.
     pub fn respond<B>(self: &Arc<Self>, request: Request<B>) -> BoxFuture<'static, Response<Body>>
     where

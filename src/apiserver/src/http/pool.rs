@@ -38,6 +38,13 @@ impl Pool {
         Reservation { pool: Arc::clone(self), user: Arc::clone(user), units: AtomicUsize::new(0) }
     }
 
+    /// Whether the user would be refused one more unit.
+    pub(super) fn is_exhausted_for(&self, user: &User, may_use_reserve: bool) -> bool {
+        let usage = self.usage.lock();
+        let held = usage.by_tenant.get(tenant(user)).copied().unwrap_or(0);
+        !self.allows(user, may_use_reserve, held + 1, usage.total + 1)
+    }
+
     /// Whether the user's tenant may hold `held` units of `total` in use.
     fn allows(&self, user: &User, may_use_reserve: bool, held: usize, total: usize) -> bool {
         let reserve = if may_use_reserve { 0 } else { self.capacity / ADMIN_RESERVE_DIVISOR };

@@ -42,6 +42,7 @@ use barque_api::world::World;
 use barque_api::{Object, Registry};
 
 use crate::auth::Authorizer;
+use crate::outbound::failures::Failures;
 use crate::request::{Admission, AdmissionRequest, Operation};
 
 pub use events::{DEFAULT_BUCKETS, EventLimit, LimitType};
@@ -69,6 +70,7 @@ pub(crate) struct Parts<'a> {
     pub registry: &'a Arc<ArcSwap<Registry>>,
     pub world: &'a World,
     pub reservations: &'a Arc<Reservations>,
+    pub failures: &'a Arc<Failures>,
 }
 
 type Make = fn(&Parts<'_>) -> Arc<dyn Admission>;
@@ -138,13 +140,15 @@ const ALL: &[Plugin] = &[
         Arc::new(policy::MutatingPolicies::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer)))
     }),
     on("MutatingAdmissionWebhook", |parts| {
-        Arc::new(webhook::MutatingWebhooks::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer)))
+        let plugin = webhook::MutatingWebhooks::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer));
+        Arc::new(plugin.reporting_to(parts.failures))
     }),
     on("ValidatingAdmissionPolicy", |parts| {
         Arc::new(policy::ValidatingPolicies::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer)))
     }),
     on("ValidatingAdmissionWebhook", |parts| {
-        Arc::new(webhook::ValidatingWebhooks::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer)))
+        let plugin = webhook::ValidatingWebhooks::new(Arc::clone(parts.registry), Arc::clone(parts.authorizer));
+        Arc::new(plugin.reporting_to(parts.failures))
     }),
     on(LAST, |parts| Arc::new(quota::ResourceQuota::new(parts.world.clone()))),
     off("AlwaysDeny", |_| Arc::new(lifecycle::AlwaysDeny)),

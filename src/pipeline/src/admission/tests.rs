@@ -107,6 +107,7 @@ fn most_plugins_have_nothing_to_do_with_a_config_map() {
         registry: &registry,
         world: &world,
         reservations: &Arc::default(),
+        failures: &Arc::default(),
     };
     let plugins = builtin(&parts);
     let rows = registry.load();

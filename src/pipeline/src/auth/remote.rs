@@ -13,7 +13,7 @@ use http_body_util::Full;
 use reqwest::Url;
 use serde_json::{Map, Value};
 
-use crate::outbound::{CallLimits, ClientConfig, ClientIdentity, Outbound, Trust};
+use crate::outbound::{CallLimits, ClientConfig, ClientIdentity, Outbound, OutboundError, Trust};
 
 /// Longest wait for an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,6 +51,8 @@ pub struct Server {
     bearer: Option<Arc<str>>,
     url: String,
     timeout: Duration,
+    /// Its failures are reported while this lives.
+    in_use: Arc<()>,
 }
 
 impl Server {
@@ -58,7 +60,16 @@ impl Server {
     #[must_use]
     pub fn at(outbound: Arc<Outbound>, url: &str, authority: Option<&str>) -> Self {
         let trust = authority.map_or(Trust::System, |pem| Trust::Bundle(Arc::from(pem.as_bytes())));
-        Self { outbound, trust, identity: None, server_name: None, bearer: None, url: url.to_owned(), timeout: TIMEOUT }
+        Self {
+            outbound,
+            trust,
+            identity: None,
+            server_name: None,
+            bearer: None,
+            url: url.to_owned(),
+            timeout: TIMEOUT,
+            in_use: Arc::default(),
+        }
     }
 
     /// A server as a kubeconfig names it; see [`kubeconfig_server`].
@@ -73,6 +84,7 @@ impl Server {
             bearer,
             url,
             timeout: TIMEOUT,
+            in_use: Arc::default(),
         }
     }
 
@@ -100,9 +112,20 @@ impl Server {
         }
         // Documents of an OIDC provider always go through the proxy, and webhooks on request.
         let proxies = if body.is_none() { self.outbound.proxies.clone() } else { self.outbound.proxies.if_for_all() };
+        let is_webhook = body.is_some();
         let request = request.body(Full::new(body.unwrap_or_default())).map_err(|error| error.to_string())?;
         let limits = CallLimits { timeout: self.timeout, max_bytes: MAX_ANSWER_BYTES };
-        self.outbound.exchange_through(&proxies, &to.peer, request, limits).await.map_err(|error| error.to_string())
+        let response = self.outbound.exchange_through(&proxies, &to.peer, request, limits).await;
+        if is_webhook {
+            let failures = &self.outbound.failures;
+            let failed = |error: &OutboundError| failures.call_failed(&to, error, Some(Arc::downgrade(&self.in_use)));
+            match response.as_ref().map(Response::status) {
+                Ok(status) if status.is_success() => failures.clear(&to),
+                Ok(status) => failed(&OutboundError::Status { code: status.as_u16(), body: String::new() }),
+                Err(error) => failed(error),
+            }
+        }
+        response.map_err(|error| error.to_string())
     }
 
     /// Fetches a document, following redirects. Credentials go only to the first origin.

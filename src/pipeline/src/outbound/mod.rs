@@ -10,6 +10,7 @@ mod api_service;
 mod bridges;
 mod config;
 mod connect;
+pub(crate) mod failures;
 mod race;
 mod resolve;
 mod route;
@@ -177,6 +178,8 @@ pub struct Outbound {
     peers: Mutex<HashMap<Destination, Kept>>,
     clock: AtomicU64,
     pub(crate) proxies: Proxies,
+    /// [`JsonCaller::post`] adds to them, and whoever finds a response valid clears them.
+    pub(crate) failures: Arc<failures::Failures>,
     proxied: Mutex<HashMap<(Peer, Duration), reqwest::Client>>,
 }
 
@@ -185,7 +188,8 @@ impl Outbound {
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
         let (proxies, clock) = (Proxies::from_environment(), AtomicU64::new(0));
-        Self { store, pods: Arc::default(), peers: Mutex::default(), clock, proxies, proxied: Mutex::default() }
+        let (pods, failures) = (Arc::default(), Arc::default());
+        Self { store, pods, peers: Mutex::default(), clock, proxies, failures, proxied: Mutex::default() }
     }
 
     /// From now on, reaches Pods through their agents where this machine has no
@@ -341,13 +345,19 @@ impl JsonCaller for Outbound {
             }
             let request = request.body(Full::new(body)).map_err(|error| OutboundError::Config(error.to_string()))?;
             let limits = CallLimits { timeout, max_bytes: MAX_ANSWER_BYTES };
-            let answer = self.exchange(&to.peer, request, limits).await?;
+            let record = |error: &OutboundError| self.failures.call_failed(to, error, None);
+            let answer = self.exchange(&to.peer, request, limits).await.inspect_err(record)?;
             if answer.status().is_success() || answer.status() == StatusCode::NOT_MODIFIED {
+                if !answer.body().trim_ascii_start().starts_with(b"{") {
+                    self.failures.invalid_response(to);
+                }
                 return Ok(answer.into_body());
             }
             let shown = &answer.body()[..answer.body().len().min(SHOWN_ERROR_BYTES)];
             let body = String::from_utf8_lossy(shown).trim().to_owned();
-            Err(OutboundError::Status { code: answer.status().as_u16(), body })
+            let error = OutboundError::Status { code: answer.status().as_u16(), body };
+            record(&error);
+            Err(error)
         })
     }
 }

@@ -18,6 +18,7 @@ mod delete;
 mod devices;
 mod escalation;
 mod execute;
+mod failing_webhooks;
 mod families;
 mod gate;
 pub mod history;
@@ -60,6 +61,7 @@ pub use client::PipelineClient;
 pub use custom::{Converter, NoConverter, has_conversion_webhook, shown_locally};
 pub use escalation::check as check_escalation;
 pub use execute::{Written, is_stale_term, store_error};
+pub use failing_webhooks::FailingWebhook;
 pub use measured::Measurements;
 pub use model::{Decoded, encode_yaml, too_large};
 pub use quorum::QuorumMonitor;
@@ -97,6 +99,8 @@ pub struct Pipeline {
     meters: Vec<PluginMeter>,
     outbound: Arc<Outbound>,
     caller: Arc<dyn JsonCaller>,
+    /// Held while failing webhooks are probed.
+    probing_webhooks: Arc<tokio::sync::Mutex<()>>,
     gates: gate::Gates,
     delay_budget: atomic::DelayBudget,
     canonical_specs: pod_status::CanonicalSpecs,
@@ -119,16 +123,17 @@ impl Pipeline {
         let authorizer: Arc<dyn Authorizer> = Arc::clone(&authorizers) as _;
         let catalog = custom::Catalog::new(registry);
         let reservations = Arc::default();
+        let outbound = Arc::new(Outbound::new(Arc::clone(&store)));
         let parts = Parts {
             options: &options.admission,
             authorizer: &authorizer,
             registry: catalog.shared(),
             world: &world,
             reservations: &reservations,
+            failures: &outbound.failures,
         };
         let admission = plugins::builtin(&parts);
         let meters = admission.iter().map(|plugin| PluginMeter::new(plugin.name())).collect();
-        let outbound = Arc::new(Outbound::new(Arc::clone(&store)));
         let caller = Arc::clone(&outbound) as _;
         let converter = Arc::clone(&outbound) as _;
         Self {
@@ -143,6 +148,7 @@ impl Pipeline {
             meters,
             outbound,
             caller,
+            probing_webhooks: Arc::default(),
             gates: gate::Gates::default(),
             delay_budget: atomic::DelayBudget::default(),
             canonical_specs: pod_status::CanonicalSpecs::default(),

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use barque_admin::findings::{Area, Finding};
+use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::status::ClusterStatus;
 use barque_master::agent_address::AgentAddress;
 use barque_process::errors::is_tls_refusal;
@@ -30,6 +30,7 @@ async fn probe(tls: &PeerTls, area: Area, name: String, address: String) -> Opti
     let error: io::Error = timeout(TIMEOUT, connect).await.ok()?.err().filter(|error| is_tls_refusal(error))?;
     let problem = format!("{name} runs, but the TLS handshake with it fails: {error}");
     let finding = Finding::new(area, problem, format!("compare the clocks, and run `barque doctor` on {name}"));
+    let finding = finding.coded("TlsHandshakeFailing", Severity::Critical).about(&name);
     Some((name, finding))
 }
 

@@ -22,11 +22,14 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use barque_api::patch::{self, PatchType};
 use barque_api::{Object, Registry, Resource, StatusError, managed};
+use barque_store::Snapshot;
 use serde_json::json;
 
 use crate::admission::metrics;
 use crate::audit::PATCHES;
 use crate::auth::Authorizer;
+use crate::outbound::ClientConfig;
+use crate::outbound::failures::Failures;
 pub use crate::request::Reinvocation;
 use crate::request::{Admission, AdmissionRequest, Admitted, NoAnswer, Operation, Question, Retry};
 use hooks::{Hook, HookKind, Hooks};
@@ -60,11 +63,12 @@ struct Webhooks {
     hooks: Hooks,
     registry: Arc<ArcSwap<Registry>>,
     authorizer: Arc<dyn Authorizer>,
+    failures: Arc<Failures>,
 }
 
 impl Webhooks {
     fn new(kind: HookKind, registry: Arc<ArcSwap<Registry>>, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { kind, hooks: Hooks::new(kind), registry, authorizer }
+        Self { kind, hooks: Hooks::new(kind), registry, authorizer, failures: Arc::default() }
     }
 
     /// The hooks that may have a say.
@@ -148,8 +152,14 @@ impl Webhooks {
             }
             Some(Err(NoAnswer { message, .. })) => Ok(Reply::Failed(format!("failed to call webhook: {message}"))),
             Some(Ok(document)) => Ok(match verdict::read(&document, &uid, self.kind, version) {
-                Ok(verdict) => Reply::Verdict(verdict),
-                Err(why) => Reply::Failed(why),
+                Ok(verdict) => {
+                    self.failures.clear(client);
+                    Reply::Verdict(verdict)
+                }
+                Err(why) => {
+                    self.failures.invalid_response(client);
+                    Reply::Failed(why)
+                }
             }),
         }
     }
@@ -186,6 +196,19 @@ impl Webhooks {
         request.notes.annotate(key, hook.name.as_str());
         Ok(())
     }
+}
+
+/// The client, name and configuration of each webhook, and whether its `failurePolicy` is `Fail`.
+pub(crate) fn configured(snapshot: &Snapshot) -> Vec<(ClientConfig, String, String, bool)> {
+    let mut all = Vec::new();
+    for kind in [HookKind::Mutating, HookKind::Validating] {
+        let Some(hooks) = Hooks::new(kind).of(snapshot) else { continue };
+        all.extend(hooks.iter().filter_map(|hook| {
+            let source = format!("{kind:?}WebhookConfiguration {}", hook.configuration);
+            Some((hook.client.as_deref().ok()?.clone(), hook.name.clone(), source, !hook.ignore_failures))
+        }));
+    }
+    all
 }
 
 fn in_selected_namespace(hook: &Hook, request: &AdmissionRequest<'_>, object: &Object) -> Result<bool, StatusError> {
@@ -239,6 +262,10 @@ impl MutatingWebhooks {
     #[must_use]
     pub fn new(registry: Arc<ArcSwap<Registry>>, authorizer: Arc<dyn Authorizer>) -> Self {
         Self(Webhooks::new(HookKind::Mutating, registry, authorizer))
+    }
+
+    pub(super) fn reporting_to(self, failures: &Arc<Failures>) -> Self {
+        Self(Webhooks { failures: Arc::clone(failures), ..self.0 })
     }
 
     /// Applies a patch. True if it changed anything.
@@ -347,6 +374,10 @@ impl ValidatingWebhooks {
     #[must_use]
     pub fn new(registry: Arc<ArcSwap<Registry>>, authorizer: Arc<dyn Authorizer>) -> Self {
         Self(Webhooks::new(HookKind::Validating, registry, authorizer))
+    }
+
+    pub(super) fn reporting_to(self, failures: &Arc<Failures>) -> Self {
+        Self(Webhooks { failures: Arc::clone(failures), ..self.0 })
     }
 }
 

@@ -50,19 +50,22 @@ impl Converter for NoConverter {
     }
 }
 
+pub(crate) fn conversion_client(client_config: &Value) -> Result<ClientConfig, OutboundError> {
+    Ok(ClientConfig::parse(client_config)?.with_query(&format!("timeout={}s", CONVERSION_TIMEOUT.as_secs())))
+}
+
 #[async_trait]
 impl Converter for Outbound {
     async fn post(&self, client_config: &Value, body: &Value) -> Result<Value, String> {
-        let seconds = CONVERSION_TIMEOUT.as_secs();
-        let client = ClientConfig::parse(client_config)
-            .map_err(|error| error.to_string())?
-            .with_query(&format!("timeout={seconds}s"));
+        let client = conversion_client(client_config).map_err(|error| error.to_string())?;
         let posted = JsonCaller::post(self, &client, Bytes::from(body.to_string()), CONVERSION_TIMEOUT).await;
         let answer = posted.map_err(|error| match error {
             OutboundError::Status { .. } => error.to_string(),
             other => format!("Post {:?}: {other}", client.url()),
         })?;
-        barque_api::json::read_converted(&answer, body).map_err(|error| error.to_string())
+        let converted = barque_api::json::read_converted(&answer, body).map_err(|error| error.to_string())?;
+        self.failures.clear(&client);
+        Ok(converted)
     }
 }
 

@@ -15,6 +15,7 @@ use barque_api::{Object, Reason, Resource, StatusError};
 use barque_store::{Draft, Key, Precondition, Record, Snapshot};
 
 pub(super) use catalog::Catalog;
+pub(super) use convert::conversion_client;
 pub use convert::{Converter, NoConverter};
 
 use super::{Pipeline, RequestContext, Target, Written, model};
