@@ -103,7 +103,9 @@ groups:
           summary: "The storage quota is exceeded: writes that add data are refused"
           action: "Stop the client that fills the store and delete its objects; writes resume without a restart."
       - alert: BarqueBackupFails
-        expr: increase(barque_backup_failures_total{job="barque"}[15m]) > 5
+        # Masters of 0.3.0 have only the counter.
+        expr: barque_backup_failing{job="barque"} == 1 or (increase(barque_backup_failures_total{job="barque"}[15m]) > 5 unless barque_backup_failing{job="barque"})
+        for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot make its scheduled backups"
@@ -188,7 +190,8 @@ groups:
   - name: barque-duties
     rules:
       - alert: BarqueDutyMissing
-        expr: max(leader_election_master_status{job="barque",name="scheduler"}) == 0
+        # A master that has never run the scheduler has no such series.
+        expr: (max(leader_election_master_status{job="barque",name="scheduler"}) or 0 * max(barque_raft_leads{job="barque"})) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -272,7 +275,8 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "It should have been renewed at two thirds of its life: `barque cluster certs` and the log say why not."
       - alert: BarqueIngressCertificateExpires
-        expr: min by (namespace, secret) (barque_acme_certificate_expiration_timestamp_seconds{job="barque"}) - time() < 7 * 86400
+        # Only the leader has the series, so the range bridges a leader change.
+        expr: max by (namespace, secret) (last_over_time(barque_acme_certificate_expiration_timestamp_seconds{job="barque"}[5m])) - time() < 7 * 86400
         labels: { severity: critical }
         annotations:
           summary: "The certificate in Secret {{ $labels.namespace }}/{{ $labels.secret }} expires in {{ $value | humanizeDuration }}"

@@ -110,17 +110,16 @@ struct State {
     last: Option<MasterId>,
     /// Since when no leader is known.
     lost: Option<Instant>,
-    /// Time without a leader, what lasts not included.
-    without: Duration,
+    leaderless: Leaderless,
     count: u64,
     ring: VecDeque<(Instant, LeaderChange)>,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        let state =
-            State { last: None, lost: Some(Instant::now()), without: Duration::ZERO, count: 0, ring: VecDeque::new() };
-        Self(Mutex::new(state))
+        let now = Instant::now();
+        let leaderless = Leaderless::new(now);
+        Self(Mutex::new(State { last: None, lost: Some(now), leaderless, count: 0, ring: VecDeque::new() }))
     }
 }
 
@@ -134,7 +133,6 @@ impl Changes {
             return;
         };
         let without = state.lost.take().map_or(Duration::ZERO, |lost| at - lost);
-        state.without += without;
         if state.ring.back().is_some_and(|(_, change)| change.leader == leader && change.term == now.term) {
             return;
         }
@@ -154,7 +152,50 @@ impl Changes {
 
     fn totals(&self) -> (u64, Duration) {
         let state = self.0.lock();
-        (state.count, state.without + state.lost.map_or(Duration::ZERO, |lost| lost.elapsed()))
+        (state.count, state.leaderless.total(Instant::now()))
+    }
+}
+
+/// Adds up the time without a leader that has a quorum.
+struct Leaderless {
+    is_lost: bool,
+    /// When `is_lost` last changed.
+    since: Instant,
+    /// Of the periods that have ended.
+    ended: Duration,
+}
+
+impl Leaderless {
+    fn new(now: Instant) -> Self {
+        Self { is_lost: true, since: now, ended: Duration::ZERO }
+    }
+
+    /// A loss is noticed late: `lost_for` says how long ago it began.
+    fn note(&mut self, now: Instant, lost_for: Option<Duration>) {
+        if self.is_lost != lost_for.is_some() {
+            let unnoticed = lost_for.map_or(Duration::ZERO, |it| it.min(now - self.since));
+            *self = Self { is_lost: lost_for.is_some(), since: now, ended: self.total(now) + unnoticed };
+        }
+    }
+
+    fn total(&self, now: Instant) -> Duration {
+        if self.is_lost { self.ended + (now - self.since) } else { self.ended }
+    }
+}
+
+impl Core {
+    /// Returns whether this master has a leader with a quorum, and counts the time without one.
+    ///
+    /// Raft names the last leader until there is a new term, and without a quorum no pre-vote leads to one.
+    pub(crate) fn sample_leader(&self, leadership: Leadership) -> bool {
+        let unconfirmed = {
+            let (contact, now) = (self.contact.lock(), Instant::now());
+            // A leader without a quorum is still heard by its minority, but confirms no read.
+            contact.silence(now).max(contact.reads_failing(now))
+        };
+        let is_lost = leadership.leader.is_none() || unconfirmed > self.timeouts().leader_change();
+        self.changes.0.lock().leaderless.note(Instant::now(), is_lost.then_some(unconfirmed));
+        !is_lost
     }
 }
 
@@ -196,6 +237,11 @@ struct Machines {
     copy: String,
 }
 
+/// The encoder does not escape label values, and one bad line fails the whole scrape.
+fn label(value: &str) -> String {
+    value.replace(['"', '\\', '\n'], "_")
+}
+
 fn number(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -205,6 +251,7 @@ impl Collector for Replica {
         let Some(core) = self.0.upgrade() else { return Ok(()) };
         let status = core.status();
         let leadership = *core.leadership.borrow();
+        let has_leader = core.sample_leader(leadership);
         let own = core.id;
         let next = |index: Option<u64>| number(index.map_or(0, |index| index + 1));
         let flag = |yes: bool| i64::from(yes);
@@ -219,8 +266,8 @@ impl Collector for Replica {
                 number(survey.tolerates() as u64),
             ),
             ("term", "Current term", number(status.term.0)),
-            ("leads", "1 if this master is the leader", flag(leadership.leader == Some(own))),
-            ("has_leader", "1 if this master knows a leader", flag(leadership.leader.is_some())),
+            ("leads", "1 if this master is the leader", flag(has_leader && leadership.leader == Some(own))),
+            ("has_leader", "1 if this master knows a leader that has a quorum", flag(has_leader)),
             ("established", "1 if this master is the leader and runs the controllers", flag(leadership.established)),
             ("members", "Members of the group", number(status.members.len() as u64)),
             ("voters", "Members that vote", number(status.members.iter().filter(|m| m.voter).count() as u64)),
@@ -254,20 +301,21 @@ impl Collector for Replica {
         }
         let (changes, without) = core.changes.totals();
         counter(&mut encoder, "barque_raft_leader_changes", "Leader changes seen by this master", changes as f64)?;
-        let help = "Time spent without a known leader";
+        let help = "Time spent without a known leader that has a quorum";
         counter(&mut encoder, "barque_raft_without_leader_seconds", help, without.as_secs_f64())?;
         let duplicates = Family::<Machines, Gauge>::default();
         for duplicate in core.guard.duplicates() {
             let node = core.membership_node(duplicate.member);
             let member = node.map_or_else(|| duplicate.member.to_string(), |node| node.name);
-            duplicates.get_or_create(&Machines { member, original: duplicate.original, copy: duplicate.copy }).set(1);
+            let [member, original, copy] = [member, duplicate.original, duplicate.copy].map(|it| label(&it));
+            duplicates.get_or_create(&Machines { member, original, copy }).set(1);
         }
         let (name, help) = ("barque_raft_duplicate_master", "1 while a copy of the member tries to start");
         duplicates.encode(encoder.encode_descriptor(name, help, None, duplicates.metric_type())?)?;
         let connected = Family::<Peer, Gauge>::default();
         let lags = Family::<Peer, Gauge>::default();
         for member in &status.members {
-            let peer = Peer { member: member.member.name.clone() };
+            let peer = Peer { member: label(&member.member.name) };
             connected.get_or_create(&peer).set(flag(member.connected));
             if let Some(lag) = member.lag {
                 lags.get_or_create(&peer).set(number(lag));
@@ -300,6 +348,20 @@ mod tests {
 
     fn led(term: u64, leader: Option<u64>) -> Leadership {
         Leadership { term: Term(term), leader: leader.map(MasterId), established: false }
+    }
+
+    #[test]
+    fn an_outage_counts_from_its_start_and_only_once() {
+        let start = Instant::now();
+        let mut leaderless = Leaderless::new(start);
+        // In seconds: the time, how long the leader has been lost, and the total.
+        let steps =
+            [(2, None, 2), (9, None, 2), (13, Some(3), 5), (20, Some(10), 12), (30, None, 22), (31, Some(99), 23)];
+        for (at, lost_for, total) in steps {
+            let now = start + Duration::from_secs(at);
+            leaderless.note(now, lost_for.map(Duration::from_secs));
+            assert_eq!(leaderless.total(now).as_secs(), total, "at {at}");
+        }
     }
 
     #[tokio::test]

@@ -46,6 +46,7 @@ pub fn register(
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("barque_build", "Build information", build);
     registry.register("barque_backup_failures", "Scheduled backups that failed", backup::FAILURES.clone());
+    registry.register("barque_backup_failing", "1 while scheduled backups fail", backup::FAILING.clone());
     let help = "1 while backups cannot be uploaded to the bucket";
     registry.register("barque_backup_upload_failing", help, backup::UPLOAD_FAILING.clone());
     let help = "Unix time of the newest backup in the bucket, in seconds; 0 for none";

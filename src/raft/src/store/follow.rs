@@ -100,6 +100,7 @@ pub(crate) async fn follow_leadership(core: Arc<Core>) {
             core.changes.note(now);
             core.leadership.send_replace(now);
         }
+        core.sample_leader(now);
         let awaits_barrier = now.leader == Some(core.id) && !now.established;
         let pause = match (now.leader == Some(core.id), now.established) {
             (true, false) => FIRST_CHECK,
