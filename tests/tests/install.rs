@@ -221,7 +221,22 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
     site.until("h4", &format!("grep -F {vip} /var/lib/barque/settings/copy.json")).await;
 
     site.power_on("h1");
-    site.until("h1", "journalctl --unit=barque-agent | grep -i revoked").await;
+    site.until("h1", "journalctl --unit=barque-agent -p warning | grep -i revoked").await;
+    logs_have_priorities(&site, "h1").await;
     site.until("h1", &format!("! {runs} && ! ip address | grep ' {vip}/'")).await;
     site.until("h2", &format!("{KUBECTL} get node h1 -o wide | grep ' Ready .* 10.0.0.4 '")).await;
+}
+
+/// Keeps out warnings and fatal errors that `journalctl -p warning` does not show.
+async fn logs_have_priorities(site: &Site, host: &str) {
+    let journal = "journalctl --unit='barque*' --output=cat";
+    site.until(host, &format!("{journal} -p warning..warning | grep '^[0-9][^ ]*  WARN '")).await;
+    site.sh(host, &format!("! {journal} -p warning | grep '^[^ ]*  INFO '")).await.ok();
+    site.sh(host, &format!("! {journal} -p info..info | grep -E '^[^ ]* +(WARN|ERROR) '")).await.ok();
+    let unit = r"[Service]\nExecStart=%s server --config /absent.yaml\n";
+    let start = "systemctl daemon-reload && systemctl start fatal";
+    site.sh(host, &format!("printf '{unit}' $(command -v barque) >/run/systemd/system/fatal.service && {start}"))
+        .await
+        .ok();
+    site.until(host, "journalctl -p err --output=cat | grep '^barque: .*absent.yaml'").await;
 }

@@ -1,7 +1,14 @@
 //! Log output: to standard error, text or JSON.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io;
+use std::panic::PanicHookInfo;
+
 use barque_config::LogConfig;
+use barque_process::journal::{self, Priority};
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 
 /// Crates whose modules had the log target `barque::MODULE` in earlier releases.
 const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config"];
@@ -55,17 +62,59 @@ fn with_quiet_targets(filter: &str) -> String {
     format!("{QUIET},tungstenite=off,{filter}")
 }
 
+/// Standard error, with a priority for the journal. The formatter writes each event in one call.
+struct Stderr(Priority);
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self(match *event.level() {
+            Level::ERROR => Priority::Error,
+            Level::WARN => Priority::Warning,
+            Level::INFO => Priority::Info,
+            _ => Priority::Debug,
+        })
+    }
+}
+
+impl io::Write for Stderr {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        journal::write(self.0, lines).map(|()| lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The default hook's message, with a priority.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+    journal::print(Priority::Critical, &format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>")));
+    if backtrace.status() == BacktraceStatus::Captured {
+        journal::print(Priority::Critical, &format!("stack backtrace:\n{backtrace}"));
+    }
+}
+
 /// Installs the process's log output.
 ///
 /// # Errors
 /// When the filter cannot be parsed.
 pub fn install(log: &LogConfig) -> Result<(), tracing_subscriber::filter::ParseError> {
+    if journal::is_connected() {
+        std::panic::set_hook(Box::new(report_panic));
+    }
     let filter = EnvFilter::builder().parse(with_quiet_targets(&with_moved_targets(&log.level)))?;
     // A line that cannot be written (its file is on a full disk, say) is lost. To complain about it on standard
     // error, which is what failed, would panic, and take whichever thread had something to say with it.
     let output = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(Stderr(Priority::Info))
         .with_ansi(false)
         .log_internal_errors(false);
     if log.json {
