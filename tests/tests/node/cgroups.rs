@@ -164,6 +164,10 @@ async fn out_of_memory(node: &Node) {
     node.create(&pod("greedy", script, json!({"restartPolicy": "Never"}), json!({"resources": limit}))).await;
     let ended = node.phase("greedy", "Failed").await;
     assert_eq!(ended["status"]["containerStatuses"][0]["state"]["terminated"]["reason"], "OOMKilled");
+    assert_eq!(
+        node.warnings("greedy", "container failed"),
+        ["container=main exit_code=137 reason=OOMKilled restarts=0"]
+    );
 }
 
 /// A Localhost profile is waited for, and confines init, main and ephemeral containers.

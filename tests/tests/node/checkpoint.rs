@@ -139,6 +139,9 @@ async fn prune_and_agent_restart_without_masters(node: &Node) {
     pods.has_run("running", 2).await;
     start_master(node).await;
     pods.finish("Succeeded").await;
+    let logged = node.warnings("prune-failed", "container failed");
+    assert_eq!(logged, ["container=main exit_code=3 reason=Error restarts=0"], "once, by the first agent");
+    assert!(node.warnings("prune-succeeded", "container failed").is_empty());
 }
 
 async fn sandbox_loss(node: &Node) {

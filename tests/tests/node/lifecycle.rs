@@ -20,6 +20,7 @@ async fn pods_start_and_end_as_under_a_kubelet() {
         an_engine_error_is_no_failed_probe(node).boxed_local(),
         an_unhealthy_container_restarts_after_a_clean_exit(node).boxed_local(),
         a_pod_succeeds_after_its_sidecar_with_the_end_of_its_message(node).boxed_local(),
+        a_command_that_cannot_start_is_logged_once(node).boxed_local(),
         unsupported_fields_are_named(node).boxed_local(),
         a_sandbox_is_created_by_image_id(node).boxed_local(),
     ])
@@ -138,6 +139,7 @@ async fn an_unhealthy_container_restarts_after_a_clean_exit(node: &Node) {
     node.create(&pod("clean", script, spec, json!({"livenessProbe": probe}))).await;
     let pod = node.wait("clean", "restarts", |pod| main_status(pod)["restartCount"].as_i64() > Some(0)).await;
     assert_eq!(main_status(&pod)["lastState"]["terminated"]["exitCode"], 0);
+    assert_eq!(node.warnings("clean", "stopping an unhealthy container")[0], "container=main probe=liveness");
 }
 
 async fn a_pod_succeeds_after_its_sidecar_with_the_end_of_its_message(node: &Node) {
@@ -145,8 +147,17 @@ async fn a_pod_succeeds_after_its_sidecar_with_the_end_of_its_message(node: &Nod
     node.create(&pod("job", "seq 5000 >/dev/termination-log", spec, json!({}))).await;
     let pod = node.phase("job", "Succeeded").await;
     assert_eq!(pod["status"]["initContainerStatuses"][0]["state"]["terminated"]["exitCode"], 137);
+    assert!(node.warnings("job", "container failed").is_empty(), "a requested stop is no failure");
     let message = main_status(&pod)["state"]["terminated"]["message"].as_str().unwrap();
     assert_eq!((message.len(), message.lines().last()), (4096, Some("5000")));
+}
+
+async fn a_command_that_cannot_start_is_logged_once(node: &Node) {
+    node.create(&pod("typo", "", json!({"restartPolicy": "Always"}), json!({"command": ["/absent"]}))).await;
+    node.wait("typo", "is retried", |pod| main_status(pod)["restartCount"].as_i64() > Some(0)).await;
+    let lines = node.warnings("typo", "Pod setup failed");
+    assert!(lines.len() == 1 && lines[0].starts_with("container=main reason=RunContainerError"), "{lines:?}");
+    node.delete("typo").await;
 }
 
 async fn unsupported_fields_are_named(node: &Node) {

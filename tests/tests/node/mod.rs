@@ -16,7 +16,7 @@ mod surroundings;
 mod volumes;
 
 use barque_tests::cluster::is_ready;
-use barque_tests::hosts::{Hosts, Plan, Role};
+use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
 use barque_tests::kubectl::{Kubectl, Output};
 use barque_tests::{Client, docker, eventually};
 use serde_json::{Value, json};
@@ -123,6 +123,14 @@ impl Node {
     /// Runs a shell script in a Pod's first container.
     async fn exec(&self, pod: &str, script: &str) -> Output {
         self.kubectl().args(&["exec", pod, "--", "sh", "-ec", script]).await
+    }
+
+    /// The remaining fields of each warning with this message that the agent has logged about a Pod.
+    fn warnings(&self, pod: &str, message: &str) -> Vec<String> {
+        let (log, start) =
+            (self.hosts.log(HOST, Daemon::Agent), format!("{message} namespace=\"default\" pod={pod:?} "));
+        let lines = log.lines().filter(|line| line.contains(" WARN "));
+        lines.filter_map(|line| Some(line.split_once(&start)?.1.replace('"', ""))).collect()
     }
 
     /// Runs a shell script on the host.

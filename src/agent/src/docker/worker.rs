@@ -8,6 +8,7 @@ mod compose;
 mod creating;
 mod gating;
 mod lifecycle;
+mod logging;
 mod mounting;
 mod observing;
 mod paging;
@@ -154,6 +155,7 @@ pub struct Worker {
     key: u64,
     ticket: Option<Ticket>,
     gating: gating::State,
+    logged: logging::Logged,
     resources: resizing::State,
     nfs: volumes::nfs::Negotiations,
     /// `None` until the container of a Compose service has been looked at.
@@ -183,6 +185,7 @@ impl Worker {
             key: 0,
             ticket: None,
             gating: gating::State::default(),
+            logged: logging::Logged::new(),
             resources: resizing::State::default(),
             nfs: volumes::nfs::Negotiations::default(),
             anonymous_volumes: None,
@@ -230,6 +233,7 @@ impl Worker {
             self.hold_first_use(&desired, &mut decision);
             self.shared.ports.lock().follow(&desired, &self.memory, &decision);
             self.report(&desired, &decision, now);
+            self.log_setup_failures(&desired);
             // A Pod's first start does not wait for the disk.
             if !self.seen.containers.is_empty() || decision.actions.is_empty() {
                 self.save_checkpoint(&desired).await;

@@ -39,6 +39,12 @@ impl Worker {
         self.gating = State { stops, notice };
     }
 
+    /// Whether fencing stops the Pod, or has done so since the last decision.
+    pub(super) fn is_fenced(&self, desired: &Desired) -> bool {
+        let standing = self.standing(desired);
+        standing.gate == Gate::Lost || standing.stops != self.gating.stops
+    }
+
     /// Whether the Pod may start something, and has not been stopped since the last decision.
     /// Checked between Docker's create and start: a stop that comes later finds the container.
     pub(in crate::docker) fn holds_lease(&self, desired: &Desired) -> bool {

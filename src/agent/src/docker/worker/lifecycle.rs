@@ -18,6 +18,7 @@ impl Worker {
     ) -> Result<(), Error> {
         let kill = Kill { since: self.now(), grace_seconds, signalled: None, forced: false };
         self.memory.kills.insert(id.to_owned(), kill);
+        self.log_stop(desired, id, name);
         if let Some((kind, container)) = desired.container(name) {
             self.tell(desired, "Normal", "Killing", why, &kind.field_path(name));
             let policy = container.restart_policy.as_deref().unwrap_or_else(|| desired.restart_policy());

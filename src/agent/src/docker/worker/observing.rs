@@ -26,6 +26,7 @@ impl Worker {
             };
             match result {
                 Ok(seen) => {
+                    self.log_exits(&seen);
                     self.seen = seen;
                     break;
                 }
