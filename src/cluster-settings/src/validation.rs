@@ -47,10 +47,10 @@ pub fn validate(
     check_kubeconfigs(&alone)?;
     alone.check()?;
     extensions.check()?;
-    check_files(&alone, true)?;
+    check_files(&alone, &extensions, true)?;
 
     let (loaded, extensions) = loader(settings)?;
-    check_files(&loaded.config, false)?;
+    check_files(&loaded.config, &extensions, false)?;
     Ok((loaded, extensions))
 }
 
@@ -81,8 +81,9 @@ fn check_self_contained(kubeconfig: &Value) -> Result<(), String> {
 }
 
 /// What a start would find beyond [`ServerConfig::check`].
-fn check_files(config: &ServerConfig, strict: bool) -> Result<(), Box<dyn Error>> {
+fn check_files(config: &ServerConfig, extensions: &Extensions, strict: bool) -> Result<(), Box<dyn Error>> {
     policy_files::check(config, strict)?;
+    policy_files::check_extensions(extensions, strict)?;
     barque_pki::tls::front_proxy(config)?;
     if let Some(s3) = config.backup.as_ref().and_then(|it| it.s3.as_ref()).filter(|it| it.credentials_file.is_some()) {
         barque_backup::Bucket::open(s3)?;

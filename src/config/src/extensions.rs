@@ -6,6 +6,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::notifications::NotificationsConfig;
+
 /// The options that [`ServerConfig`](crate::ServerConfig) and its sections lack. The default of each
 /// is what a running cluster did before the option existed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -21,10 +23,8 @@ pub struct Extensions {
     /// Whether an unfit master closes its clients' connections, besides ending their watches.
     #[serde(rename = "failover.drainUnfitMasters")]
     pub drain_unfit_masters: Option<bool>,
-    /// A section of its own, for the tests of this crate.
-    #[cfg(test)]
-    #[serde(rename = "exampleSection")]
-    pub example_section: barque_settings::UpgradesConfig,
+    /// Where findings are sent.
+    pub notifications: NotificationsConfig,
 }
 
 impl Extensions {
@@ -38,8 +38,7 @@ impl Extensions {
             rebalance: Some(true),
             replace_stuck_pods: Some(true),
             drain_unfit_masters: Some(true),
-            #[cfg(test)]
-            example_section: barque_settings::UpgradesConfig::default(),
+            ..Self::default()
         }
     }
 
@@ -73,10 +72,15 @@ impl Extensions {
         extensions::document(config, self)
     }
 
-    /// The sections that consist of these options only. The cluster can hold them all.
-    pub(crate) fn sections() -> impl Iterator<Item = &'static str> {
+    /// The place of each option or section in the file.
+    pub fn names() -> impl Iterator<Item = &'static str> {
         static NAMES: std::sync::LazyLock<Vec<String>> =
             std::sync::LazyLock::new(|| extensions::names::<Extensions>().collect());
-        NAMES.iter().map(String::as_str).filter(|name| !name.contains('.'))
+        NAMES.iter().map(String::as_str)
+    }
+
+    /// The sections that consist of these options only. The cluster can hold them all.
+    pub(crate) fn sections() -> impl Iterator<Item = &'static str> {
+        Self::names().filter(|name| !name.contains('.'))
     }
 }

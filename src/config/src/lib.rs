@@ -10,6 +10,7 @@ pub mod cluster_settings;
 mod connections;
 mod extensions;
 mod leadership;
+mod notifications;
 mod overlay;
 pub mod overrides;
 pub mod scheduler;
@@ -38,6 +39,7 @@ pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsCo
 pub use connections::ConnectionsConfig;
 pub use extensions::Extensions;
 pub use leadership::LeadershipConfig;
+pub use notifications::NotificationsConfig;
 pub use overlay::Overlay;
 pub use scheduler::SchedulerConfig;
 pub use server::ServerConfig;

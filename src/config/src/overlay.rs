@@ -87,7 +87,7 @@ impl Overlay {
 
     /// As [`Self::read`], with the later options in the file.
     pub fn read_extended(path: &Path) -> Result<(Self, Extensions), ConfigError> {
-        let (mut overlay, extensions): (Self, _) = Source::read(path, &[])?.parse_with(Extensions::parse)?;
+        let (mut overlay, mut extensions): (Self, _) = Source::read(path, &[])?.parse_with(Extensions::parse)?;
         let mut named: Vec<&mut PathBuf> = Vec::new();
         if let Some(auth) = overlay.auth.as_mut() {
             let accounts = &mut auth.service_accounts;
@@ -114,6 +114,8 @@ impl Overlay {
         }
         named.extend(overlay.acme.as_mut().and_then(|acme| acme.ca_file.as_mut()));
         named.extend(overlay.publish.as_mut().and_then(|publish| publish.dns.as_mut()).map(|dns| &mut dns.key_file));
+        let notifications = &mut extensions.notifications;
+        named.extend(notifications.receivers_file.iter_mut().chain(&mut notifications.ca_file));
         for file in named {
             let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
             *file = std::path::absolute(&base).unwrap_or(base);

@@ -8,7 +8,8 @@ use barque_apiserver::audit::{Policy, PolicyError};
 use barque_apiserver::auth::structured::{AuthenticationConfiguration, AuthorizationConfiguration};
 use barque_apiserver::auth::{TokenFile, TokenFileError};
 use barque_config::source::warn;
-use barque_config::{ConfigError, Problem, ServerConfig, Source, scheduler, webhook};
+use barque_config::{ConfigError, Extensions, Problem, ServerConfig, Source, scheduler, webhook};
+use barque_notify::{Receivers, ReceiversError};
 use barque_process::{errors, files};
 use barque_raft::KeyRing;
 use rustls_pki_types::pem::PemObject;
@@ -72,6 +73,29 @@ pub fn audit(source: &Source) -> Result<Policy, ConfigError> {
         Policy::from_document(document)
             .map_err(|(PolicyError::Syntax(text) | PolicyError::Invalid(text))| Problem::parse(text))
     })
+}
+
+/// Reads the receivers of notifications. Without the option there are none.
+pub fn receivers(extensions: &Extensions) -> Result<Receivers, ConfigError> {
+    let options = &extensions.notifications;
+    let Some(file) = &options.receivers_file else { return Ok(Receivers::default()) };
+    Receivers::read(file, options.ca_file.as_deref()).map_err(|error| {
+        let is_ca = matches!(error, ReceiversError::Ca(_));
+        let option = if is_ca { "notifications.caFile" } else { "notifications.receiversFile" };
+        ConfigError::Option { option, problem: error.to_string() }
+    })
+}
+
+/// As [`check`], for the files that the later options name.
+pub fn check_extensions(extensions: &Extensions, dry_run: bool) -> Result<(), Problem> {
+    let options = &extensions.notifications;
+    for path in options.receivers_file.iter().chain(&options.ca_file) {
+        if dry_run && let Err(error) = std::fs::File::open(path) {
+            warn(path, format!("notifications was not checked: {error}"));
+            return Ok(());
+        }
+    }
+    Ok(receivers(extensions).map(drop)?)
 }
 
 /// Reads the policy, token and key files that a configuration names. With `dry_run`,

@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use crate::error::OutboundError;
 use crate::gather::{GatherError, gather};
 use crate::proxy::Proxies;
-use crate::tls::{Trust, client_config, read_ca_file};
+use crate::tls::{Trust, client_config, config_also_trusting, read_ca_file};
 
 /// Covers DNS, TCP, a proxy's tunnel and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,6 +56,11 @@ pub fn client(ca_file: Option<&Path>, timeout: Duration) -> Result<ClientBuilder
     let trust =
         ca_file.map(read_ca_file).transpose()?.map_or(Trust::System, |pem| Trust::Bundle(pem.as_bytes().into()));
     Ok(client_with(client_config(&trust, None, None, true)?, Proxies::from_environment().if_for_all(), timeout))
+}
+
+/// Like [`client`], for a mix of public and private servers: it trusts `ca_pem` besides the machine's CAs.
+pub fn client_also_trusting(ca_pem: Option<&str>, timeout: Duration) -> Result<ClientBuilder, OutboundError> {
+    Ok(client_with(config_also_trusting(ca_pem)?, Proxies::from_environment().if_for_all(), timeout))
 }
 
 /// Like [`client`], with TLS settings from [`client_config`].
@@ -109,6 +114,11 @@ mod tests {
     async fn servers_are_verified() {
         check_verification(async |url: String, ca_file: std::path::PathBuf| {
             client(Some(&ca_file), TIMEOUT)?.build()?.get(url).send().await?;
+            Ok(())
+        })
+        .await;
+        check_verification(async |url: String, ca_file: std::path::PathBuf| {
+            client_also_trusting(Some(&read_ca_file(&ca_file)?), TIMEOUT)?.build()?.get(url).send().await?;
             Ok(())
         })
         .await;

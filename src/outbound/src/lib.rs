@@ -13,7 +13,7 @@ mod tls;
 #[cfg(test)]
 mod testing;
 
-pub use client::{CallLimits, client, client_with, exchange};
+pub use client::{CallLimits, client, client_also_trusting, client_with, exchange};
 pub use error::OutboundError;
 pub use proxy::Proxies;
 pub use tls::{ClientIdentity, SharedIdentity, Trust, client_config, read_ca_file};

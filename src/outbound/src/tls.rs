@@ -78,13 +78,33 @@ pub fn client_config(
     server_name: Option<&str>,
     http1_only: bool,
 ) -> Result<ClientConfig, OutboundError> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let verifier = Arc::new(Verifier::new(trust, server_name, provider.signature_verification_algorithms)?);
-    let builder = ClientConfig::builder_with_provider(provider)
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+    config_with(Verifier::new(trust, server_name, algorithms)?, identity, http1_only)
+}
+
+/// Trusts the certificates in `pem` besides the machine's CAs.
+pub(crate) fn config_also_trusting(pem: Option<&str>) -> Result<ClientConfig, OutboundError> {
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+    let mut verifier = Verifier::new(&Trust::System, None, algorithms)?;
+    if let (Some(pem), Some(roots)) = (pem, &mut verifier.roots) {
+        let more =
+            bundle(pem.as_bytes()).map_err(|problem| OutboundError::Certificate { what: "the CA bundle", problem })?;
+        roots.add_parsable_certificates(more.iter().cloned());
+        verifier.pinned.extend(more);
+    }
+    config_with(verifier, None, true)
+}
+
+fn config_with(
+    verifier: Verifier,
+    identity: Option<&ClientIdentity>,
+    http1_only: bool,
+) -> Result<ClientConfig, OutboundError> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| OutboundError::Tls(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(verifier);
+        .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some(identity) => {

@@ -45,7 +45,7 @@ fn defaults_for(cluster: Defaults, known: Option<u8>, role: MemberRole) -> Resul
 
 /// Refuses a master of a version that could not start with the cluster's settings.
 fn check_options(settings: Option<&ClusterSettings>, known: Option<u8>) -> Result<(), StatusError> {
-    let mut later = ClusterSettings::for_new_cluster().options().into_iter().map(|it| it.0).collect::<Vec<_>>();
+    let mut later = Extensions::names().collect::<Vec<_>>();
     later.retain(|option| settings.is_some_and(|it| it.get(option).is_some()));
     if later.is_empty() || known >= Some(Extensions::GENERATION) {
         return Ok(());
@@ -222,6 +222,8 @@ mod tests {
         assert!(check_options(Some(&old), Some(4)).is_ok());
         assert!(check_options(Some(&new), Some(4)).unwrap_err().message.contains("failover.rebalance"));
         assert!(check_options(Some(&new), Some(Extensions::GENERATION)).is_ok());
+        let opted_in = ClusterSettings::chosen_in(&serde_json::json!({"notifications": {"receiversFile": "r"}}));
+        assert!(check_options(Some(&opted_in), Some(4)).unwrap_err().message.contains("notifications"));
     }
 
     #[test]

@@ -37,16 +37,18 @@ pub const SECTIONS: [&str; 13] = [
 ];
 
 /// Options whose file may hold a credential.
-const SECRET_FILES: [&str; 7] = [
+const SECRET_FILES: [&str; 8] = [
     "admission.imagePolicy.kubeconfig",
     "auth.authorization.webhook.kubeconfig",
     "auth.tokenFile",
     "auth.tokenWebhook.kubeconfig",
     "backup.s3.credentialsFile",
     "backup.volumes.credentialsFile",
+    "notifications.receiversFile",
     "publish.dns.keyFile",
 ];
-const CA_FILES: [&str; 4] = ["acme.caFile", "auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile"];
+const CA_FILES: [&str; 5] =
+    ["acme.caFile", "auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile", "notifications.caFile"];
 const POLICY_FILES: [&str; 2] = ["audit.policyFile", "auth.authenticationConfig"];
 /// Options of [`SECTIONS`] that name a place on one machine, or a file that names others.
 pub(super) const MACHINE_OPTIONS: [&str; 5] = [

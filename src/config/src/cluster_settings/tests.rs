@@ -130,12 +130,15 @@ mod later_options {
 
     #[test]
     fn the_cluster_holds_and_compares_a_later_section() {
-        let settings = ClusterSettings::chosen_in(&json!({"exampleSection": {"enabled": true}}));
+        let settings = ClusterSettings::chosen_in(&json!({"notifications": {"receiversFile": {"content": "SECRET"}}}));
         settings.check().unwrap();
         let (config, extensions, _) = effective(&settings, json!({"rebalance": true}));
         let mut differing = digests_extended(&config, &extensions);
         differing.retain(|section, digest| digests(&config).get(section) != Some(digest));
-        assert_eq!(differing.keys().collect::<Vec<_>>(), ["exampleSection", "failover"]);
-        assert_eq!(overrides::in_force_extended(&config, &extensions)["exampleSection.enabled"], "true");
+        assert_eq!(differing.keys().collect::<Vec<_>>(), ["failover", "notifications"]);
+        let in_force = overrides::in_force_extended(&config, &extensions);
+        assert!(in_force["notifications.receiversFile"].starts_with("/d/settings/"));
+        assert!(!json!([settings.without_secrets(), in_force]).to_string().contains("SECRET"));
+        assert_eq!(Extensions::default().document(&json!({})), json!({}), "0.3.0 must see nothing");
     }
 }

@@ -7,6 +7,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{ChangeSettings, ConfirmSettings};
 use barque_admin::settings::{Accepted, CONFIRM_SECONDS, Change, Confirmation, Progress};
+use barque_config::Extensions;
 use barque_config::cluster_settings::ClusterSettings;
 use barque_process::errln;
 use barque_process::errors::chain;
@@ -45,6 +46,12 @@ pub struct Rollout {
     pub output: Output,
 }
 
+/// The option of this version that a master refused as unknown. 0.3.0 says so only in its text.
+fn too_new(refusal: &str) -> Option<&'static str> {
+    let says = |name: &str, what: &str| refusal.contains(&format!("{name}: {what}"));
+    Extensions::names().find(|name| says(name, "is unknown") || says(name, "unknown field"))
+}
+
 impl Rollout {
     /// Submits settings if they differ from the current ones, and prints the result.
     pub async fn change(&self, current: &Version, settings: ClusterSettings, note: &str) -> Result<(), SettingsError> {
@@ -71,7 +78,8 @@ impl Rollout {
         let body = Change { base, settings: json!(settings), note: note.to_owned(), dry_run: self.change.dry_run };
         let accepted = Remote::open(&self.connection)?
             .call(ChangeSettings { skip_checks: self.change.skip_checks.then_some(true), body })
-            .await?
+            .await
+            .map_err(|error| too_new(&chain(&error)).map_or(SettingsError::Call(error), SettingsError::NeedsUpgrade))?
             .body;
         if !accepted.changed.is_empty() {
             let verb = if self.change.dry_run { "would change" } else { "changes" };
@@ -184,4 +192,16 @@ fn remaining(masters: &[Progress], accepted: &Accepted) -> Result<Option<String>
         }
     }
     Ok((!behind.is_empty()).then(|| format!("waiting for {}", behind.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_master_is_told_from_a_misspelled_option() {
+        let old = "m2 cannot use these settings: notifications: is unknown, or is set only in a machine's own file";
+        assert_eq!(too_new(old), Some("notifications"));
+        assert_eq!(too_new("notifications.receivers: unknown field `receivers`"), None);
+    }
 }
