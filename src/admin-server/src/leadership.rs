@@ -16,6 +16,7 @@ use barque_raft::{Description, LeaderChange, MemberRole, RaftStore, Status};
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, ObjectName, record_event};
 use barque_store::{Leadership, MasterId, Store, Term};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 /// The name of a member, or its id if it is none any more.
 fn name_of(status: &Status, id: MasterId) -> String {
@@ -124,12 +125,18 @@ fn document(
 /// Records an Event for each new leader.
 pub struct LeaderEvents {
     store: RaftStore,
+    readiness: Option<Arc<Readiness>>,
 }
 
 impl LeaderEvents {
     /// Of a replica.
     pub fn new(store: RaftStore) -> Self {
-        Self { store }
+        Self { store, readiness: None }
+    }
+
+    /// Leaves out a stall of writes of which this master saw only the end.
+    pub fn with_readiness(self, readiness: Arc<Readiness>) -> Self {
+        Self { readiness: Some(readiness), ..self }
     }
 }
 
@@ -140,15 +147,23 @@ impl Duty for LeaderEvents {
     }
 
     async fn run(&self, context: DutyContext) {
-        let own = self.store.id();
-        let changes = self.store.leader_changes();
-        let now = changes.iter().rfind(|change| change.leader == own && change.term == context.token.term());
-        if let Some(change) = now {
-            let write_gap = self.store.write_gaps().get(&change.term).copied();
-            record_event(&context, "barque", note(&self.store.status(), change, write_gap)).await;
+        if let Some(note) = election(&self.store, self.readiness.as_deref(), context.token.term()) {
+            record_event(&context, "barque", note).await;
         }
         context.token.revoked().await;
     }
+}
+
+/// How this master came to lead in a term.
+pub(crate) fn election(store: &RaftStore, readiness: Option<&Readiness>, term: Term) -> Option<EventNote> {
+    let change =
+        store.leader_changes().into_iter().rfind(|change| change.leader == store.id() && change.term == term)?;
+    // A gap counts from the former leader's last message, which that also sends without a quorum.
+    let is_whole = |gap: &Duration| {
+        let start = Instant::now().checked_sub(change.age + *gap);
+        readiness.is_none_or(|readiness| start.is_some_and(|start| readiness.had_quorum_until(start)))
+    };
+    Some(note(&store.status(), &change, store.write_gaps().get(&term).copied().filter(is_whole)))
 }
 
 fn note(status: &Status, change: &LeaderChange, write_gap: Option<Duration>) -> EventNote {

@@ -1,5 +1,7 @@
 //! What has happened in a cluster, as `/barque/v1/cluster/timeline` lists it.
 
+use std::fmt;
+
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use serde::{Deserialize, Serialize};
@@ -30,6 +32,13 @@ pub enum Kind {
     Other,
 }
 
+impl fmt::Display for Kind {
+    /// As in JSON.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(serde_json::json!(self).as_str().unwrap_or_default())
+    }
+}
+
 /// One thing that happened. Masters store it in this form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -51,7 +60,13 @@ pub struct Entry {
 impl Entry {
     /// Without a length.
     pub fn new(time: Timestamp, kind: Kind, severity: Severity, text: impl AsRef<str>) -> Self {
-        Self { time: format_time(time), kind, severity, text: text.as_ref().replace(char::is_control, " "), seconds: None }
+        Self {
+            time: format_time(time),
+            kind,
+            severity,
+            text: text.as_ref().replace(char::is_control, " "),
+            seconds: None,
+        }
     }
 }
 

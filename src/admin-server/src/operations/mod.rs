@@ -13,7 +13,7 @@ use barque_pki::certificates::Certificates;
 use barque_pki::inspect;
 use barque_raft::RaftStore;
 use barque_store::tables::DecodeError;
-use barque_store::{Op, Precondition, Revision, Snapshot, Store};
+use barque_store::{Event, EventKind, Op, Precondition, Revision, Snapshot, Store};
 use tracing::info;
 
 use self::list::{ENTRIES, Entry, Unfinished};
@@ -26,6 +26,23 @@ fn bounded(text: &str) -> String {
 
 fn contended() -> StatusError {
     StatusError::new(Reason::TooManyRequests, "another operation changed at the same time")
+}
+
+/// A line for the timeline about a change of the record; `None` for mere progress.
+pub(crate) fn describe(event: &Event) -> Result<Option<String>, DecodeError> {
+    let running = event.previous.as_deref().map(|old| ENTRIES.decode(old)).transpose()?.filter(|old| !old.is_cancelled);
+    let Entry { kind, subject, user, requested_at, progress, is_cancelled, .. } = ENTRIES.decode(&event.record)?;
+    let what = match kind {
+        Kind::Replacement => format!("{kind} of {subject}"),
+        Kind::CaRotation if !is_cancelled => format!("{kind} step"),
+        _ => kind.to_string(),
+    };
+    Ok(match running {
+        None => (!is_cancelled).then(|| format!("{what} begun by {user}: {progress}")),
+        Some(_) if is_cancelled => Some(format!("{what} cancelled by {user}")),
+        Some(_) if event.kind == EventKind::Deleted => Some(format!("{what} by {user} ended")),
+        Some(old) => (old.requested_at != requested_at).then(|| format!("{what} resumed by {user}: {progress}")),
+    })
 }
 
 /// See the module. Callers have passed a read barrier before they ask for a change.
@@ -159,11 +176,9 @@ impl Operations {
         mut ops: Vec<Op>,
     ) -> Result<(), StatusError> {
         for (name, entry) in ENTRIES.all(&self.store.view().snapshot())?.into_iter().filter(|(_, it)| it.kind == kind) {
-            ops.push(match kind {
-                // Its command does not come back.
-                Kind::Replacement => ENTRIES.delete(name),
-                _ => ENTRIES.put(name, &Entry { is_cancelled: true, user: bounded(user), ..entry }),
-            });
+            ops.push(ENTRIES.put(name, &Entry { is_cancelled: true, user: bounded(user), ..entry }));
+            // Its command does not come back. The timeline reads from the history who cancelled it.
+            ops.extend((kind == Kind::Replacement).then(|| ENTRIES.delete(name)));
         }
         self.commit(preconditions, ops).await?;
         info!(%kind, user, "an operation was cancelled");
