@@ -4,6 +4,8 @@
 pub mod cluster;
 pub mod leadership;
 pub mod operations;
+pub mod support;
+pub mod timeline;
 pub mod unique_pods;
 pub mod upgrades;
 pub mod volumes;

@@ -26,7 +26,7 @@ use tonic::{Code, Request, Status};
 use crate::operations::Operations;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const CALL_TIMEOUT: Duration = Duration::from_secs(55);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(55);
 const LOCK_PURPOSE: &str = "upgrade";
 /// How long a member may take to stop and start, on top of its trial.
 const RESTART_TIME: Duration = Duration::from_mins(3);
@@ -84,8 +84,7 @@ impl UpgradePaths {
     }
 
     async fn on_member(&self, name: &str, action: Action, data: Bytes) -> Result<Value, StatusError> {
-        let member = self.store.members().into_iter().find(|member| member.name == name);
-        let member = member.ok_or_else(|| StatusError::bad_request(format!("there is no member {name:?}")))?;
+        let member = find_member(&self.store, name)?;
         let downtime = match &action {
             Action::Try { seconds, .. } => Some(RESTART_TIME + Duration::from_secs(u64::from(*seconds))),
             Action::Restart(_) => Some(RESTART_TIME),
@@ -114,11 +113,18 @@ impl UpgradePaths {
             let report = Arc::clone(&self.upgrader).perform(action, data).await;
             return report.map(|report| json!(report)).map_err(|status| refused(&status));
         }
-        let endpoint = member_endpoint(&self.certificates, member).map_err(|error| unreachable(&error))?;
-        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
-        let channel = endpoint.connect().await.map_err(|error| unreachable(&error))?;
-        call(channel, &action, data).await
+        call(connect(&self.certificates, member).await?, &action, data).await
     }
+}
+
+pub(crate) fn find_member(store: &RaftStore, name: &str) -> Result<Member, StatusError> {
+    let member = store.members().into_iter().find(|member| member.name == name);
+    member.ok_or_else(|| StatusError::bad_request(format!("there is no member {name:?}")))
+}
+
+pub(crate) async fn connect(certificates: &Certificates, member: &Member) -> Result<Channel, StatusError> {
+    let endpoint = member_endpoint(certificates, member).map_err(|error| unreachable(&error))?;
+    endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await.map_err(|error| unreachable(&error))
 }
 
 async fn call(channel: Channel, action: &Action, data: Bytes) -> Result<Value, StatusError> {
@@ -126,13 +132,13 @@ async fn call(channel: Channel, action: &Action, data: Bytes) -> Result<Value, S
     result.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| refused(&status))
 }
 
-fn unreachable(error: &dyn std::error::Error) -> StatusError {
+pub(crate) fn unreachable(error: &dyn std::error::Error) -> StatusError {
     let why = errors::chain(error);
     let failure = if errors::is_tls_refusal(&why) { "the TLS handshake with it failed" } else { "it does not respond" };
     StatusError::new(Reason::ServiceUnavailable, format!("{failure}: {why}"))
 }
 
-fn refused(status: &Status) -> StatusError {
+pub(crate) fn refused(status: &Status) -> StatusError {
     let (reason, message) = match status.code() {
         Code::Unimplemented => (Reason::NotImplemented, "it is too old or simulated"),
         Code::FailedPrecondition | Code::InvalidArgument => (Reason::Conflict, status.message()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use barque_api::world::World;
 use barque_api::{machine, names};
 use barque_settings::extensions::AgentExtensions;
+use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use barque_upgrade::rpc::UpgradeService;
 use nix::sys::statvfs::statvfs;
@@ -37,7 +38,7 @@ use crate::pods::env::Runtime;
 use crate::pods::named_user;
 use crate::quantity;
 use crate::renewal;
-use crate::runtime::PodRuntime;
+use crate::runtime::{Page, PodRuntime};
 use crate::services::{dns, proxy};
 use crate::session::Session;
 use crate::session::masters::Masters;
@@ -117,6 +118,17 @@ fn upgrade_routes(options: &Options, masters: &Masters) -> Routes {
     upgrader.serving(|| Ok(()));
     let allowed = Arc::clone(&masters.allowed);
     Routes::new(UpgradeService::new(upgrader, move |request: &Request<()>| allowed.admit_named(request).map(drop)))
+}
+
+/// Adds the service for support bundles.
+fn with_support(routes: Routes, options: &Options, masters: &Masters, runtime: &Arc<dyn PodRuntime>) -> Routes {
+    let role = if matches!(options.runtime, RuntimeOptions::Docker(_)) { Role::Node } else { Role::SimulatedNode };
+    // Only a path that is not text cannot be encoded.
+    let document = serde_json::to_value(options).unwrap_or_else(|error| error.to_string().into());
+    let collector = Collector::new(role, document);
+    let (allowed, runtime) = (Arc::clone(&masters.allowed), Arc::clone(runtime));
+    collector.take_metrics_from(move || Arc::clone(&runtime).page(Page::Metrics));
+    routes.add_service(barque_support::rpc::service(collector, move |request| allowed.admit_listed(request).map(drop)))
 }
 
 fn fence_after(options: &Options) -> Option<Duration> {
@@ -256,6 +268,7 @@ async fn run_docker(
     let session = Session::new(member, Arc::clone(&masters), fence_after(options), false);
     tasks.spawn(session.run(shutdown.clone()));
     let (names, routes) = (vec![options.node_name.clone()], upgrade_routes(options, &masters));
+    let routes = with_support(routes, options, &masters, &as_runtime);
     let served = logs::serve(listener, &options.tls, masters, as_runtime, names, routes, shutdown.clone()).await;
     shutdown.cancel();
     tasks.close();
@@ -350,8 +363,8 @@ async fn run_simulated(
     };
     tasks.spawn(opener);
     tasks.spawn(look_after_certificates(options, &masters, shutdown));
-    let served =
-        logs::serve(listener, &options.tls, masters, as_runtime, names, Routes::default(), shutdown.clone()).await;
+    let routes = with_support(Routes::default(), options, &masters, &as_runtime);
+    let served = logs::serve(listener, &options.tls, masters, as_runtime, names, routes, shutdown.clone()).await;
     shutdown.cancel();
     tasks.close();
     tasks.wait().await;

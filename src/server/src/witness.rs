@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::reissue::{self, Signer};
-use barque_admin_server::upgrades;
-use barque_config::ServerConfig;
+use barque_admin_server::{support, upgrades};
+use barque_config::{Extensions, ServerConfig};
 use barque_master::error::ServerError;
 use barque_master::replica;
 use barque_master::sessions;
@@ -20,6 +20,7 @@ use barque_pki::certificates::{self, Certificates};
 use barque_process::errors;
 use barque_raft::RaftStore;
 use barque_store::Store as _;
+use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +47,8 @@ pub async fn run(
 ) -> Result<(), ServerError> {
     let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
     let router = router.add_service(upgrades::service(&upgrader, &store));
+    let collector = Collector::new(Role::Witness, Extensions::default().document(config));
+    let router = router.add_service(support::service(&collector, &store));
     let (prompt, group) = (Prompt::default(), store.clone());
     let router = router.add_service(prompt.service(move |request| upgrades::admit_master(&group, request)));
     let ending = CancellationToken::new();
