@@ -15,6 +15,10 @@ pub const ANNOTATION: &str = "barque.dev/machine";
 pub const DUPLICATE_CONDITION: &str = "DuplicateMachine";
 /// The Node condition that is `True` while a disk or the container runtime fails, so that no Pod can start.
 pub const UNFIT: &str = "Unfit";
+/// The Node condition that is `True` while a disk is near an eviction threshold, or beyond it.
+pub const DISK_LOW: &str = "DiskLow";
+/// The Node condition that is `True` while the node's DNS process cannot be restarted.
+pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
 /// The code of the refusal that tells a machine to run nothing, because another one is the node.
 pub const DUPLICATE: &str = "DuplicateMachine";
 

@@ -19,6 +19,11 @@ const DEFAULT_HARD: [(Signal, Amount); 6] = [
     (Signal::ImageFsInodes, Amount::Percent(5.0)),
     (Signal::Pids, Amount::Percent(5.0)),
 ];
+/// A disk is low within this share of its size above a threshold. With the defaults that is from 81% full,
+/// so that image garbage collection, at 80%, comes first.
+const LOW_MARGIN: Amount = Amount::Percent(4.0);
+/// It stays low until it is this far above the threshold.
+const RECOVERY_MARGIN: Amount = Amount::Percent(5.0);
 
 /// When a node evicts Pods.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -79,7 +84,7 @@ impl EvictionOptions {
             .chain(soft)
             // As for the kubelet, 100% switches a threshold off like 0%.
             .filter(|(_, amount, _)| self.enabled && *amount != Amount::Percent(100.0))
-            .map(|(signal, amount, soft_for)| Threshold { signal, amount, soft_for, met_since: None })
+            .map(|(signal, amount, soft_for)| Threshold { signal, amount, soft_for, met_since: None, is_near: false })
             .collect()
     }
 }
@@ -89,6 +94,7 @@ struct Threshold {
     amount: Amount,
     soft_for: Option<Duration>,
     met_since: Option<Duration>,
+    is_near: bool,
 }
 
 /// A threshold that has been met for its grace period.
@@ -125,6 +131,11 @@ impl Tracker {
         let mut breaches = Vec::new();
         for threshold in &mut self.thresholds {
             let signal = threshold.signal;
+            let margin = if threshold.is_near { RECOVERY_MARGIN } else { LOW_MARGIN };
+            threshold.is_near = observations.iter().filter(|it| it.signal == signal && it.capacity > 0).any(|it| {
+                let amount = threshold.amount.of(it.capacity);
+                amount > 0 && it.available < amount.saturating_add(margin.of(it.capacity))
+            });
             let reclaim = threshold.met_since.and(self.options.minimum_reclaim.get(&signal));
             let goal = |total| threshold.amount.of(total).saturating_add(reclaim.map_or(0, |more| more.of(total)));
             let is_low = |it: &&Observation| it.signal == signal && it.capacity > 0 && it.available < goal(it.capacity);
@@ -144,6 +155,11 @@ impl Tracker {
             }
         }
         breaches
+    }
+
+    /// A disk's signal that is near one of its thresholds, or beyond it.
+    pub fn low_disk(&self) -> Option<Signal> {
+        self.thresholds.iter().filter(|it| it.is_near).map(|it| it.signal).find(|it| it.condition() == Condition::Disk)
     }
 
     /// The conditions that are true.
@@ -190,6 +206,25 @@ mod tests {
     fn minimum_reclaim_applies_once_a_threshold_is_met() {
         let value = json!({"minimumReclaim": {"nodefs.available": 50}, "pressureTransitionPeriodSeconds": 0});
         check(value, &[(0, 120, false, None), (1, 90, true, Some(1)), (2, 149, true, Some(1)), (3, 150, false, None)]);
+    }
+
+    #[test]
+    fn a_disk_is_low_before_it_evicts() {
+        let soft = json!({"soft": {"nodefs.available": 500}, "softGracePeriodSeconds": {"nodefs.available": 10}});
+        for (value, signal, steps) in [
+            (json!({}), Signal::ImageFs, vec![(190, false), (189, true), (0, true), (199, true), (200, false)]),
+            (json!({}), Signal::NodeFsInodes, vec![(90, false), (89, true)]),
+            (soft, Signal::NodeFs, vec![(540, false), (539, true)]),
+            (json!({}), Signal::Pids, vec![(0, false)]),
+            (json!({"hard": {"nodefs.available": 0}}), Signal::NodeFs, vec![(0, false)]),
+            (json!({"enabled": false}), Signal::NodeFs, vec![(0, false)]),
+        ] {
+            let mut tracker = Tracker::new(options(value));
+            for (available, is_low) in steps {
+                tracker.observe(&[Observation { signal, available, capacity: 1000 }], Duration::ZERO);
+                assert_eq!(tracker.low_disk(), is_low.then_some(signal), "{signal:?} at {available}");
+            }
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! The node condition `NetworkUnavailable`. Pure.
+//! The node conditions `NetworkUnavailable` and `DNSUnavailable`. Pure.
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
+use barque_api::machine::DNS_UNAVAILABLE;
 use barque_network::NetworkError;
 use barque_network::host::Problem;
 use barque_network::probe::Verdict;
@@ -8,7 +9,18 @@ use barque_network::records::{BLOCKED, Backend, CONDITION, HOST_PROBLEM, Setting
 
 use super::Mode;
 
-/// The condition, without its times, which the leader fills in.
+/// `DNSUnavailable`, without its times.
+pub fn of_dns(is_down: bool) -> NodeCondition {
+    let (status, reason) = if is_down { ("True", "ProcessFails") } else { ("False", "ProcessResponds") };
+    NodeCondition {
+        type_: DNS_UNAVAILABLE.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        ..NodeCondition::default()
+    }
+}
+
+/// `NetworkUnavailable`, without its times, which the leader fills in.
 pub fn of(
     mode: Mode,
     settings: &Settings,

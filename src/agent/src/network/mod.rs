@@ -12,6 +12,7 @@ mod virtual_ips;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ const FIRST_PROBE_PERIOD: Duration = Duration::from_millis(200);
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the agent's session waits for the network at start.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
+/// So many failures of the DNS process in a row are more than a restart.
+const MAX_DNS_FAILURES: u32 = 3;
 
 /// The Pod network as the agent of a data directory last applied it.
 pub fn stored_topology(data_dir: &Path) -> Option<Arc<barque_network::topology::Topology>> {
@@ -80,6 +83,7 @@ pub struct Network {
     /// Shared while an attachment is deleted, when its interface is gone but its record is not.
     deletions: tokio::sync::RwLock<()>,
     opened: OnceCell<(NodeNetwork, Mutex<Filter>)>,
+    dns_failures: OnceLock<Arc<AtomicU32>>,
     verdict: watch::Sender<Verdict>,
     dead: watch::Sender<Arc<DeadPeers>>,
     /// When the rules were last up to date; `None` after a failure.
@@ -112,6 +116,7 @@ impl Network {
             services: watch::Sender::default(),
             deletions: tokio::sync::RwLock::new(()),
             opened: OnceCell::new(),
+            dns_failures: OnceLock::new(),
             dead: watch::Sender::default(),
             verdict: watch::Sender::new(Verdict::Pending),
             synced_at: watch::Sender::default(),
@@ -215,6 +220,7 @@ impl Network {
         if options.cluster_dns.is_empty() {
             self.site.write().cluster_dns = vec![dns_address.into()];
         }
+        self.dns_failures.get_or_init(|| dns.failures());
         self.tasks.spawn(dns.run(self.services.subscribe(), self.shutdown.clone()));
         let (services, led_since) = (self.services.subscribe(), self.synced_at.subscribe());
         let facts = health::Facts { node: options.node_name.clone(), services, led_since, world: engine.world.clone() };
@@ -252,7 +258,7 @@ impl Network {
         let mut services = self.assigned_services.clone();
         let mut dead = self.dead_peers();
         let mut verify_at = Instant::now();
-        let mut encryption = None;
+        let (mut encryption, mut was_dns_down) = (None, false);
         loop {
             let verify = verify_at <= Instant::now();
             let synced = self.sync(verify).await;
@@ -261,6 +267,10 @@ impl Network {
             }
             self.report(member, &synced);
             self.report_encryption(member, &mut encryption);
+            let is_dns_down = self.dns_failures.get().is_some_and(|it| it.load(Ordering::Relaxed) >= MAX_DNS_FAILURES);
+            if std::mem::replace(&mut was_dns_down, is_dns_down) != is_dns_down {
+                report_at_once(member, condition::of_dns(is_dns_down));
+            }
             self.synced_at.send_replace(synced.is_ok().then(|| self.engine.world.now()));
             self.save_local_pods();
             tokio::select! {

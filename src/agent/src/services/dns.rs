@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use barque_api::world::World;
 use barque_dns::process::{self, Supervisor};
@@ -93,6 +93,14 @@ impl ClusterDns {
         match &self.server {
             Server::Separate(supervisor) => supervisor.address(),
             Server::Embedded(server) => server.address,
+        }
+    }
+
+    /// As [`Supervisor::failures`]; always zero without a separate process.
+    pub(crate) fn failures(&self) -> Arc<AtomicU32> {
+        match &self.server {
+            Server::Separate(supervisor) => supervisor.failures(),
+            Server::Embedded(_) => Arc::default(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use barque_model::backoff::Backoff;
@@ -32,6 +33,7 @@ const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(5));
 pub struct Supervisor {
     directory: PathBuf,
     address: SocketAddrV4,
+    failures: Arc<AtomicU32>,
 }
 
 impl Supervisor {
@@ -49,10 +51,10 @@ impl Supervisor {
                 warn!(error = error.with_cause(), "cannot upgrade the DNS process");
             }
             scope::leave_service(&directory).await;
-            return Ok(Self { directory, address: status.address });
+            return Ok(Self { directory, address: status.address, failures: Arc::default() });
         }
         let sockets = Sockets::stable(ip).map_err(Error::Listen)?;
-        let supervisor = Self { directory, address: sockets.address() };
+        let supervisor = Self { directory, address: sockets.address(), failures: Arc::default() };
         supervisor.spawn(sockets).await?;
         Ok(supervisor)
     }
@@ -62,6 +64,11 @@ impl Supervisor {
         self.address
     }
 
+    /// Counts the failures of [`Self::run`] since a process last responded.
+    pub fn failures(&self) -> Arc<AtomicU32> {
+        Arc::clone(&self.failures)
+    }
+
     /// Keeps a process serving the latest zone, until the sender of the zones is dropped.
     pub async fn run(self, mut zones: watch::Receiver<Arc<Zone>>) {
         let mut delay = BACKOFF.initial;
@@ -69,6 +76,7 @@ impl Supervisor {
             let started = Instant::now();
             let Err(error) = self.supervise(&mut zones).await else { return };
             warn!(error = error.with_cause(), "cluster DNS failed; retrying");
+            self.failures.fetch_add(1, Ordering::Relaxed);
             delay = if started.elapsed() > BACKOFF.max { BACKOFF.initial } else { BACKOFF.next(delay) };
             sleep(delay).await;
         }
@@ -100,6 +108,7 @@ impl Supervisor {
                     call(&mut connection, Request::Status).await?;
                 }
             }
+            self.failures.store(0, Ordering::Relaxed);
         }
     }
 
@@ -196,7 +205,11 @@ mod tests {
         let namespaces = (0..10_000).map(|n| (format!("ns{n}"), BTreeMap::new())).collect();
         let zone = Zone { domain: "test".into(), server: ip.into(), serial: 1, namespaces };
         let (_sender, zones) = watch::channel(Arc::new(zone.clone()));
-        let supervisor = Supervisor { directory: directory.path().into(), address: SocketAddrV4::new(ip, 0) };
+        let supervisor = Supervisor {
+            directory: directory.path().into(),
+            address: SocketAddrV4::new(ip, 0),
+            failures: Arc::default(),
+        };
         tokio::spawn(supervisor.run(zones));
         let mut connection = Connection::new(timeout(REQUEST_TIMEOUT, listener.accept()).await.unwrap().unwrap().0);
         let request = timeout(REQUEST_TIMEOUT, connection.receive::<Request>()).await.unwrap().unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use barque_admin::findings::{Area, Finding, Health};
+use barque_admin::findings::{Area, Finding, Health, Severity};
 use barque_admin::network::abridged;
 use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::Node;
@@ -10,18 +10,20 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_scheduler::moves::{penalty, stranded};
 use barque_store::Snapshot;
 
+pub const STRANDED: &str = "PodsCannotStart";
 /// A penalty is a problem only so long after the last failure. Later it is a precaution, which nobody should wait for.
 const RECENT: Duration = Duration::from_mins(1);
 
 /// Extends the summary of the nodes, which must be there already.
 pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp) {
-    let (mut all, mut recent) = (Vec::new(), Vec::new());
+    let (mut all, mut recent, mut names) = (Vec::new(), Vec::new(), Vec::new());
     for record in snapshot.list("nodes", None) {
         let node = record.typed::<Node>().ok();
         let Some(taint) = node.as_deref().and_then(penalty) else { continue };
         let text = format!("{} ({})", record.key().object.name, taint.value.as_deref().unwrap_or("tainted"));
         if taint.time_added.as_ref().is_some_and(|time| !clock::pause_left(now, time.0, RECENT).is_zero()) {
             recent.push(text.clone());
+            names.push(&record.key().object.name);
         }
         all.push(text);
     }
@@ -30,7 +32,8 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp) {
     }
     if !recent.is_empty() {
         let problem = format!("unreliable nodes are ranked last for new Pods: {}", abridged(recent));
-        health.findings.push(Finding::new(Area::Nodes, problem, "run `barque doctor` on them"));
+        let finding = Finding::new(Area::Nodes, problem, "run `barque doctor` on them");
+        health.findings.push(finding.coded("NodeUnreliable", Severity::Info).shared_by(names));
     }
 }
 
@@ -40,7 +43,7 @@ pub fn of_stranded_pods(snapshot: &Snapshot, now: Timestamp) -> Option<Finding> 
     (!nodes.is_empty()).then(|| {
         let problem = format!(
             "Pods cannot start on {}, for lack of an image or a sandbox: {}",
-            abridged(nodes),
+            abridged(nodes.iter().cloned()),
             abridged(pods.concat())
         );
         Finding::new(
@@ -48,6 +51,8 @@ pub fn of_stranded_pods(snapshot: &Snapshot, now: Timestamp) -> Option<Finding> 
             problem,
             "see `kubectl describe pod`, and docs/reference/scheduling.md#pods-that-cannot-start",
         )
+        .coded(STRANDED, Severity::Warning)
+        .shared_by(nodes)
     })
 }
 

@@ -1,9 +1,10 @@
-//! Keeps the Node's `Ready`, `Unfit` and pressure conditions up to date.
+//! Keeps the Node's `Ready`, `Unfit`, `DiskLow` and pressure conditions up to date.
 
 use std::time::Duration;
 
-use barque_api::k8s_openapi::api::core::v1::NodeStatus;
-use barque_eviction::signals::Condition;
+use barque_api::k8s_openapi::api::core::v1::{NodeCondition, NodeStatus};
+use barque_api::machine::DISK_LOW;
+use barque_eviction::signals::{Condition, Signal};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Manager, PERIOD};
@@ -12,6 +13,21 @@ use crate::node::{self, ENGINE_PATIENCE, Pressure};
 
 /// Time between two pings of the engine, and the timeout of one.
 const PING_PERIOD: Duration = Duration::from_secs(10);
+
+/// Without its times, which the leader fills in, and without amounts, since each change is a write.
+pub(super) fn disk_low(signal: Option<Signal>) -> NodeCondition {
+    let (status, reason, message) = match signal {
+        Some(it) => ("True", format!("{it:?}Low"), format!("{} is near its eviction threshold", it.name())),
+        None => ("False", "NoDiskIsLow".to_owned(), "no disk is near an eviction threshold".to_owned()),
+    };
+    NodeCondition {
+        type_: DISK_LOW.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason),
+        message: Some(message),
+        ..NodeCondition::default()
+    }
+}
 
 impl Manager {
     pub(super) async fn watch_engine(&self) {
@@ -53,7 +69,8 @@ impl Manager {
         };
         let mut changed = false;
         let now = self.runtime.shared.engine.world.now();
-        for fresh in node::conditions(pressure, now).into_iter().chain([self.fitness.condition(now)]) {
+        let disk = disk_low(self.tracker.lock().low_disk());
+        for fresh in node::conditions(pressure, now).into_iter().chain([self.fitness.condition(now), disk]) {
             let mut shown = status.conditions.iter_mut().flatten();
             let Some(old) = shown.find(|old| old.type_ == fresh.type_ && old.reason != fresh.reason) else { continue };
             tracing::info!(

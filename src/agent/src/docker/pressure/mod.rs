@@ -61,6 +61,9 @@ impl Manager {
         let fitness = Fitness::new(&options.data_dir, &engine_dirs, &socket, has_containerd);
         let conditions = node.status.get_or_insert_default().conditions.get_or_insert_default();
         conditions.insert(0, fitness.condition(runtime.shared.engine.world.now()));
+        if options.eviction.enabled {
+            conditions.insert(0, conditions::disk_low(None));
+        }
         runtime.eviction.lock().clone_from(&options.eviction);
         let manager = Self {
             runtime: Arc::clone(runtime),

@@ -1,0 +1,114 @@
+//! Findings about workloads that stay below their replicas: one for each cause. No I/O.
+//!
+//! A cause that lies with the cluster joins the finding that it already has, or gets one. The rest are listed as
+//! applications. A workload in a team's namespace can only join, so that no team can make `--check` fail.
+
+mod addons;
+mod cause;
+mod diagnosis;
+mod pending;
+mod shortfall;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use barque_admin::findings::{Area, Finding, Health, Severity};
+use barque_admin::network::abridged;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_store::Snapshot;
+
+pub use self::addons::Addons;
+use self::cause::{Cause, Kind};
+use self::diagnosis::Diagnosis;
+use self::shortfall::Workload;
+use super::conditions::NO_NETWORK;
+
+/// Beyond so many new findings about the cluster, workloads are listed as applications.
+const MAX_CAUSES: usize = 20;
+const MAX_APPLICATIONS: usize = 100;
+const MAX_PER_NAMESPACE: usize = 10;
+
+/// Call it after all other checks, since it adds to their findings.
+pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: Addons) {
+    if snapshot.count("nodes") == 0 {
+        return;
+    }
+    let (diagnosis, workloads) = (Diagnosis::new(snapshot, now), shortfall::find(snapshot, now));
+    let mut short: Vec<_> = workloads.iter().filter_map(|it| Some((it, diagnosis.of(it)?))).collect();
+    // The oldest dates its finding.
+    short.sort_by_key(|(_, cause)| cause.since);
+    let limit = health.findings.len() + MAX_CAUSES;
+    for (workload, cause) in &short {
+        if let Some(subject) = cause.kind.shared_subject()
+            && health.findings.len() < limit
+            && position(health, &cause.kind).is_none()
+            && may_open_finding(snapshot, workload)
+        {
+            let area = if matches!(cause.kind, Kind::Webhook(_)) { Area::Api } else { Area::Workloads };
+            health.findings.push(finding(area, &cause.detail, cause, Severity::Warning).about(subject));
+        }
+    }
+    // Those without any replica are named first.
+    short.sort_by_key(|&(workload, _)| (!workload.is_down(), &workload.record.key().object));
+    let (mut impacts, mut applications) = (BTreeMap::<usize, Vec<String>>::new(), Vec::new());
+    let mut addon = addons::check(snapshot, expected, now);
+    for (workload, cause) in short {
+        let severity = if workload.is_down() { Severity::Critical } else { Severity::Warning };
+        let problem = format!("{}: {}", workload.describe(), cause.detail);
+        if let Some(index) = position(health, &cause.kind) {
+            health.findings[index].severity = health.findings[index].severity.max(severity);
+            impacts.entry(index).or_default().push(workload.describe());
+        } else if addons::is_ingress(workload.record) && cause.kind != Kind::Drain {
+            let (problem, remedy) = (format!("lacks replicas: {problem}"), cause.kind.code_and_remedy().1);
+            addon = Some(addons::finding(&problem, remedy, severity).began(cause.since));
+        } else {
+            let own = finding(Area::Workloads, &problem, &cause, severity).about(workload.name());
+            applications.push((&*workload.record.key().object.namespace, own));
+        }
+    }
+    for (index, names) in impacts {
+        health.findings[index].impact = abridged(names);
+    }
+    health.findings.extend(addon);
+    health.applications.extend(fair_share(applications));
+}
+
+fn finding(area: Area, problem: &str, cause: &Cause, severity: Severity) -> Finding {
+    let (code, remedy) = cause.kind.code_and_remedy();
+    Finding::new(area, problem, remedy).coded(code, severity).began(cause.since)
+}
+
+/// Of the finding that a cause has.
+fn position(health: &Health, kind: &Kind) -> Option<usize> {
+    let (subject, (code, _)) = (kind.shared_subject()?, kind.code_and_remedy());
+    health.findings.iter().position(|it| {
+        // The network's problems are only lines of text.
+        (code == NO_NETWORK && it.problem.starts_with(&format!("node {subject} has no working network")))
+            || (it.code == code && (it.subject == subject || it.objects.iter().any(|name| name == subject)))
+    })
+}
+
+fn may_open_finding(snapshot: &Snapshot, workload: &Workload<'_>) -> bool {
+    let namespace = snapshot.find("namespaces", "", &workload.record.key().object.namespace);
+    namespace.is_none_or(|it| it.field(&["metadata", "labels", barque_teams::review::LABEL]).is_none())
+        && workload.record.field(&["spec", "paused"]).and_then(|it| it.as_bool()) != Some(true)
+}
+
+/// Takes from the namespaces in turn, and counts the rest.
+fn fair_share(applications: Vec<(&str, Finding)>) -> Vec<Finding> {
+    let (total, mut counts, mut ranked) = (applications.len(), BTreeMap::<&str, usize>::new(), Vec::new());
+    for (namespace, finding) in applications {
+        let rank = counts.entry(namespace).or_default();
+        ranked.extend((*rank < MAX_PER_NAMESPACE).then_some((*rank, finding)));
+        *rank += 1;
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let mut shown: Vec<Finding> = ranked.into_iter().take(MAX_APPLICATIONS).map(|(_, finding)| finding).collect();
+    if total > shown.len() {
+        let problem = format!("{} more workloads lack replicas", total - shown.len());
+        let rest = Finding::new(Area::Workloads, problem, "see `kubectl get deployments,statefulsets,daemonsets -A`");
+        shown.push(rest.coded("MoreApplications", Severity::Warning));
+    }
+    shown
+}

@@ -1,0 +1,230 @@
+use barque_api::Object;
+use barque_api::volume_restore::{Phase, RESTORE, Restore};
+use barque_store::{Draft, Key, Op};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::cluster::findings::nodes;
+
+const START: &str = "1970-01-01T00:00:00Z";
+const DEAD_WEBHOOK: &str = "failed calling webhook \"hook.example\": connection refused";
+
+/// It has the nodes `a` and `b`. Everything happens at second 0, and an object's uid is its name.
+struct Cluster(Snapshot, Addons);
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster = Self(Snapshot::default(), Addons::default());
+        cluster.node("a", json!({}), "Ready", "True");
+        cluster.node("b", json!({}), "Ready", "True");
+        cluster
+    }
+
+    fn put(&mut self, resource: &str, path: &str, mut object: Value) {
+        let (namespace, name) = path.split_once('/').unwrap_or(("", path));
+        for (field, text) in [("namespace", namespace), ("name", name), ("uid", name), ("creationTimestamp", START)] {
+            object["metadata"][field] = json!(text);
+        }
+        let draft = Draft::encode(&Object::from_value(object).unwrap());
+        self.0.stage(&Op::Put(Key::new(resource, namespace, name), draft));
+    }
+
+    fn node(&mut self, name: &str, spec: Value, kind: &str, status: &str) {
+        let conditions = json!([{"type": kind, "status": status}, {"type": "Ready", "status": "True"}]);
+        let conditions = if kind == "Ready" { json!([conditions[0]]) } else { conditions };
+        let status = json!({"conditions": conditions, "allocatable": {"cpu": "2"}});
+        self.put("nodes", name, json!({"metadata": {"labels": {"host": name}}, "spec": spec, "status": status}));
+    }
+
+    /// A Deployment with the add-on's label, and its one Pod.
+    fn app(&mut self, path: &str, mut pod: Value) {
+        let name = path.split_once('/').unwrap().1;
+        let owner = |kind: &str, uid: &str| {
+            let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": uid, "uid": uid, "controller": true});
+            json!({"ownerReferences": [owner]})
+        };
+        let ready = u8::from(pod["status"]["conditions"][0]["status"] == "True");
+        let mut workload = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "barque"}},
+            "spec": {"replicas": 1}, "status": {"replicas": 1, "readyReplicas": ready}});
+        self.put("deployments.apps", path, workload.clone());
+        workload["metadata"] = owner("Deployment", name);
+        self.put("replicasets.apps", &format!("{path}-1"), workload);
+        pod["metadata"] = owner("ReplicaSet", &format!("{name}-1"));
+        self.put("pods", &format!("{path}-1-x"), pod);
+    }
+
+    /// With a volume on node `a`.
+    fn database(&mut self, mut pod: Value, annotations: Value) {
+        let term = json!({"matchExpressions": [{"key": "host", "operator": "In", "values": ["a"]}]});
+        let spec = json!({"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
+        self.put("persistentvolumes", "v", json!({"metadata": {"annotations": annotations}, "spec": spec}));
+        self.put("persistentvolumeclaims", "shop/data", json!({"spec": {"volumeName": "v"}}));
+        pod["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        self.app("shop/db", pod);
+    }
+
+    fn event(&mut self, about: &str, reason: &str, message: &str) {
+        let event = json!({"involvedObject": {"uid": about}, "reason": reason, "message": message,
+            "firstTimestamp": START, "lastTimestamp": START});
+        self.put("events", &format!("shop/{about}.1"), event);
+    }
+
+    fn at(&self, second: i64) -> Health {
+        let (mut health, now) = (Health::default(), Timestamp::from_second(second).unwrap());
+        health.findings.extend(nodes::of_nodes(&self.0).1);
+        health.findings.extend(nodes::findings(&self.0, now));
+        add(&mut health, &self.0, now, self.1);
+        health
+    }
+
+    /// Expects the codes of the cluster's findings, a bar, and those of the applications.
+    #[track_caller]
+    fn check(&self, second: i64, expected: &str) -> Health {
+        let health = self.at(second);
+        let codes = |all: &[Finding]| all.iter().map(|it| it.code.as_str()).collect::<Vec<_>>().join(" ");
+        assert_eq!(format!("{}|{}", codes(&health.findings), codes(&health.applications)), expected, "{health:#?}");
+        health
+    }
+}
+
+fn bound(ready: &str, state: Value) -> Value {
+    let container =
+        json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0, "state": state});
+    json!({"spec": {"nodeName": "a", "containers": [{"name": "c", "image": "i"}]},
+        "status": {"conditions": [{"type": "Ready", "status": ready}], "containerStatuses": [container]}})
+}
+
+fn waiting(reason: &str) -> Value {
+    bound("False", json!({"waiting": {"reason": reason}}))
+}
+
+fn unscheduled(cpu: &str, message: &str) -> Value {
+    let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message});
+    json!({"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu}}}]},
+        "status": {"conditions": [condition]}})
+}
+
+#[test]
+fn a_cause_is_reported_after_its_grace() {
+    for (pod, grace, expected) in [
+        (waiting("ImagePullBackOff"), 30, "|ImageUnavailable"),
+        (waiting("CreateContainerConfigError"), 30, "|PodMisconfigured"),
+        (waiting("ContainerCreating"), 300, "|ReplicasMissing"),
+        (bound("False", json!({"terminated": {"exitCode": 3}})), 30, "|CrashLoop"),
+        (bound("False", json!({"running": {}})), 300, "|NotReady"),
+        (bound("True", json!({"running": {}})), 300, "|"),
+        (unscheduled("1", "2 Insufficient cpu"), 30, "NoCapacity|"),
+        (unscheduled("3", "2 Insufficient cpu"), 30, "|Unschedulable"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.app("shop/web", pod);
+        cluster.check(grace - 1, "|");
+        cluster.check(grace, expected);
+    }
+}
+
+#[test]
+fn a_crash_loop_outlasts_a_moment_of_readiness() {
+    let (mut cluster, mut pod) = (Cluster::new(), bound("True", json!({"running": {}})));
+    let end = json!({"exitCode": 137, "reason": "OOMKilled", "startedAt": START, "finishedAt": START});
+    pod["status"]["containerStatuses"][0]["lastState"] = json!({"terminated": end});
+    pod["status"]["containerStatuses"][0]["restartCount"] = json!(2);
+    cluster.app("shop/web", pod);
+    assert!(cluster.check(1, "|OutOfMemory").applications[0].problem.contains("exit code 137 (OOMKilled)"));
+    cluster.check(60, "|");
+}
+
+#[test]
+fn a_pinned_pod_is_the_impact_of_its_nodes_fault() {
+    let taint = |key: &str| json!({"taints": [{"key": key, "effect": "NoExecute"}]});
+    for (spec, kind, status, expected) in [
+        (json!({}), "Ready", "Unknown", "NodeNotReady|"),
+        (json!({}), "DiskPressure", "True", "NodeDiskLow|"),
+        (taint("node.kubernetes.io/out-of-service"), "Ready", "True", "NodeOutOfService|"),
+        (taint("repair"), "Ready", "True", "NodeTainted|"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.node("a", spec, kind, status);
+        cluster.database(unscheduled("1", ""), json!({}));
+        let found = cluster.check(30, expected).findings.remove(0);
+        assert_eq!((found.severity, &*found.impact), (Severity::Critical, "Deployment shop/db (0 of 1 ready)"));
+    }
+}
+
+#[test]
+fn an_unrelated_fault_is_not_blamed() {
+    let mut cluster = Cluster::new();
+    cluster.node("a", json!({}), "DiskLow", "True");
+    cluster.node("b", json!({}), "Ready", "Unknown");
+    cluster.database(unscheduled("1", ""), json!({}));
+    cluster.check(30, "NodeNotReady NodeDiskLow|Unschedulable");
+}
+
+#[test]
+fn a_drain_and_a_restore_are_no_problem_of_the_cluster() {
+    let mut cluster = Cluster::new();
+    cluster.node("a", json!({"unschedulable": true}), "Ready", "True");
+    cluster.database(unscheduled("1", ""), json!({}));
+    cluster.check(3599, "|WaitingForNode");
+    cluster.check(3600, "NodeCordoned|");
+    let restore = Restore::new("0123456789abcdef".into(), Phase::Filling, "r".into());
+    cluster.database(unscheduled("1", ""), json!({RESTORE: json!(restore).to_string()}));
+    cluster.check(3600, "|");
+}
+
+#[test]
+fn a_failed_mount_is_the_clusters_unless_a_secret_is_missing() {
+    let mut cluster = Cluster::new();
+    cluster.database(waiting("ContainerCreating"), json!({}));
+    for (message, expected) in [("timed out", "VolumeUnavailable|"), ("secret \"s\" not found", "|PodMisconfigured")] {
+        cluster.event("db-1-x", "FailedMount", message);
+        cluster.check(30, expected);
+    }
+}
+
+#[test]
+fn a_dead_webhook_is_one_finding_if_it_exists() {
+    let mut cluster = Cluster::new();
+    let status = json!({"conditions": [{"reason": "FailedCreate", "message": DEAD_WEBHOOK}]});
+    cluster.put("deployments.apps", "shop/web", json!({"spec": {"replicas": 2}, "status": status}));
+    cluster.put("deployments.apps", "shop/off", json!({"spec": {"replicas": 0}, "status": status}));
+    cluster.put("statefulsets.apps", "shop/db", json!({"spec": {"replicas": 1}}));
+    cluster.event("db", "FailedCreate", DEAD_WEBHOOK);
+    cluster.check(30, "|PodsRefused PodsRefused");
+    let hooks = json!({"webhooks": [{"name": "hook.example"}]});
+    cluster.put("validatingwebhookconfigurations.admissionregistration.k8s.io", "hooks", hooks);
+    let found = cluster.check(30, "WebhookFailing|").findings.remove(0);
+    assert_eq!(found.key(), "api/WebhookFailing/hook.example");
+    assert_eq!(found.impact, "StatefulSet shop/db (0 of 1 ready), Deployment shop/web (0 of 2 ready)");
+}
+
+#[test]
+fn a_team_neither_fails_the_cluster_nor_crowds_out_others() {
+    let mut cluster = Cluster::new();
+    cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "shop"}}}));
+    for number in 0..MAX_APPLICATIONS {
+        cluster.app(&format!("shop/web{number}"), unscheduled("1", "2 Insufficient cpu"));
+    }
+    cluster.app("zoo/traefik", waiting("ErrImagePull"));
+    let Health { findings, applications, .. } = cluster.at(30);
+    assert_eq!(findings, []);
+    assert_eq!(applications[1].subject, "Deployment zoo/traefik");
+    assert_eq!(applications.last().unwrap().problem, "90 more workloads lack replicas");
+}
+
+#[test]
+fn the_ingress_addon_must_exist_run_and_have_an_address() {
+    let enabled = Addons { ingress: true, load_balancers: true };
+    Cluster(Snapshot::default(), enabled).check(30, "|");
+    let mut cluster = Cluster(Cluster::new().0, enabled);
+    let says = |cluster: &Cluster, text: &str| cluster.check(30, "AddonFailing|").findings[0].problem.contains(text);
+    cluster.check(29, "|");
+    assert!(says(&cluster, "not installed"));
+    cluster.put("services", "kube-system/traefik", json!({"spec": {"type": "LoadBalancer"}}));
+    cluster.app("kube-system/traefik", waiting("ErrImagePull"));
+    assert!(says(&cluster, "ErrImagePull"));
+    cluster.app("kube-system/traefik", bound("True", json!({"running": {}})));
+    cluster.check(30, "|");
+    cluster.node("a", json!({}), "NetworkUnavailable", "False");
+    assert!(says(&cluster, "no address"));
+}
