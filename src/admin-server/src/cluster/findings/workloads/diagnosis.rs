@@ -117,7 +117,7 @@ impl<'a> Diagnosis<'a> {
         }
         let event = self.newest_event(pod.record, &["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"])?;
         let message = event.text(&["message"]);
-        let is_config = ["configmap ", "secret "].iter().any(|word| message.to_lowercase().contains(word));
+        let is_config = ["configmap ", "secret ", "config key"].iter().any(|word| message.contains(word));
         let kind = if event.text(&["reason"]) == "FailedCreatePodSandBox" {
             Kind::Node(STRANDED, pod.outline.node_name.clone())
         } else {
