@@ -178,6 +178,7 @@ INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/tests/*.rs) $(patsubst 
 QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it guard $(INTEGRATION_TESTS)))
 
 test: build ## Run the tests in the crates, and one real cluster (ARGS="failover" runs any tests by name, and fetches their tools)
+	@$(call need,python3-aiosmtpd)
 ifeq ($(ARGS),)
 	$(call nextest,--profile quick $(QUICK_TARGETS))
 	cargo test $(WORKSPACE) --doc -q

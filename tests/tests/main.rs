@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
+mod alerts;
 mod api;
 mod apply;
 mod backup;
@@ -14,6 +15,7 @@ mod clients;
 mod commands;
 mod console;
 mod controllers;
+mod dead_webhook;
 mod dev;
 mod dev_hosts;
 mod disk_full;
@@ -33,6 +35,7 @@ mod members;
 mod monitoring;
 mod network;
 mod node;
+mod notifications;
 mod operations;
 mod packages;
 mod partial;
@@ -43,7 +46,9 @@ mod replace;
 mod revocation;
 mod scheduling;
 mod storage_quota;
+mod support_bundle;
 mod teams;
+mod timeline;
 mod upgrade;
 mod user_files;
 mod workloads;

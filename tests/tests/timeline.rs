@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 /// Standard output, and then standard error.
-async fn barque(cluster: &Cluster, arguments: &str) -> Result<(String, String), String> {
+pub async fn barque(cluster: &Cluster, arguments: &str) -> Result<(String, String), String> {
     let mut command = Command::new(process::barque());
     command.current_dir(cluster.scratch()).args(arguments.split_whitespace());
     command.env("KUBECONFIG", cluster.kubeconfig()).env("XDG_CACHE_HOME", cluster.scratch());
@@ -14,7 +14,7 @@ async fn barque(cluster: &Cluster, arguments: &str) -> Result<(String, String), 
     if output.status.success() { Ok((out, err)) } else { Err(err) }
 }
 
-async fn await_entry(cluster: &Cluster, text: &str) -> String {
+pub async fn await_entry(cluster: &Cluster, text: &str) -> String {
     wait::eventually_by_command(text, || async {
         let (shown, _) = barque(cluster, "cluster timeline").await?;
         if shown.contains(text) { Ok(shown) } else { Err(shown) }

@@ -94,6 +94,7 @@ const NOT_IN_SCENARIOS: &[&str] = &[
     "fencing",
     "ingress",
     "leader-events",
+    "timeline",
     "publish",
     "releases",
     "service-lb-controller",

@@ -16,6 +16,7 @@ pub mod kubeconfig;
 pub mod masters;
 pub mod messages;
 pub mod network;
+pub mod notifications;
 pub mod operations;
 mod refusal;
 pub mod reissue;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::authority::AuthorityStep;
-use crate::findings::{BackupHealth, Health};
+use crate::findings::{BackupHealth, Finding, Health};
 use crate::join::NodeAdmitted;
 use crate::operations::Operation;
 use crate::status::{BrokenLink, ClusterStatus, StorageView};
@@ -101,6 +101,22 @@ pub struct OwnHealth {
     pub certificates: CertificateReport,
     /// Absent if it schedules none.
     pub backups: Option<BackupHealth>,
+}
+
+/// The same with what that master finds by itself.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OwnReport {
+    #[serde(flatten)]
+    pub health: OwnHealth,
+    /// Absent if it has not looked. Their texts name neither their objects nor the master.
+    pub findings: Option<Vec<Finding>>,
+}
+
+impl OwnReport {
+    pub fn new(health: OwnHealth, findings: Option<Vec<Finding>>) -> Self {
+        Self { health, findings }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -4,6 +4,8 @@
 use barque_api::volume_move::Move;
 pub use barque_routes::{Bytes, Raw, Route, escape, invalid_body, releases};
 use barque_routes::{Pairs, routes};
+use barque_support::Report as MachineReport;
+use barque_support::summary::Page;
 use barque_upgrade::Report;
 use serde_json::Value;
 
@@ -12,6 +14,7 @@ use crate::join::{Admitted, Asked, NodeAsked};
 use crate::messages::CancelledCa;
 use crate::messages::*;
 use crate::network::NetworkStatus;
+use crate::notifications::{Deliveries, Delivery, Gap, Muted};
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
 use crate::timeline::Timeline;
@@ -41,9 +44,27 @@ routes! {
     GetFullStatus { full: bool, bucket: bool } = GET "/cluster" if "full" => 200 Status, Url, Always;
     /// Another master's part in it.
     GetOwnHealth {} = POST "/cluster/health/own" => 200 OwnHealth, Master, Always;
+    /// The same with that master's findings. One of 0.3.0 ignores the parameter.
+    #[non_exhaustive]
+    GetOwnReport { findings: bool } = POST "/cluster/health/own" if "findings" => 200 OwnReport, Master, Always;
     /// What has happened from `since` until `until`, which are RFC 3339 or empty. It needs no quorum.
     #[non_exhaustive]
     GetTimeline { since: String, until: String } = GET "/cluster/timeline" => 200 Timeline, Url, Always;
+    /// Another master's times without a quorum.
+    #[non_exhaustive]
+    ListOwnGaps {} = POST "/cluster/gaps/own" => 200 Vec<Gap>, Master, Always;
+    /// Has every master send a test to every receiver.
+    #[non_exhaustive]
+    TestNotifications {} = POST "/cluster/notifications/test" => 200 Deliveries, Url, IfNotExecuted;
+    /// Another master's part in it.
+    #[non_exhaustive]
+    TestOwnNotifications {} = POST "/cluster/notifications/test/own" => 200 Vec<Delivery>, Master, IfNotExecuted;
+    /// Mutes all notifications from now on.
+    #[non_exhaustive]
+    Mute { minutes: u64, reason: String } = POST "/cluster/notifications/mute" => 200 Muted, Url, Always;
+    /// Ends the mute.
+    #[non_exhaustive]
+    Unmute {} = DELETE "/cluster/notifications/mute" => 200 Muted, Url, Always;
     /// The unfinished operations.
     ListOperations {} = GET "/cluster/operations" => 200 OperationList, Url, Always;
     /// Cancels the operations of a kind. Those of a kind with a command of its own are refused.
@@ -173,6 +194,18 @@ routes! {
     #[non_exhaustive]
     VerifyVolumeBackups { namespace: String, claim: String } =
         POST "/volume-backups/{namespace}/{claim}/verify" => 202 ClaimBackups, Authenticated, Always;
+
+    /// The versions of the cluster's settings, redacted. Like the next two, it needs no quorum.
+    #[non_exhaustive]
+    GetSupportSettings {} = GET "/support/settings" => 200 Value, ClusterAdmin("collect a support bundle"), Always;
+    /// The state of `nodes`, `pods` or `events`. `after` is empty, or the previous page's `next`.
+    #[non_exhaustive]
+    ListSummaries { resource: String, after: String } = GET "/support/summaries/{resource}" => 200 Page,
+        ClusterAdmin("collect a support bundle"), Always;
+    /// The log, checks, metrics and options of one of the `masters` or `nodes`.
+    #[non_exhaustive]
+    GetMachineReport { kind: String, name: String, since_seconds: u64 } =
+        GET "/support/machines/{kind}" => 200 MachineReport, ClusterAdmin("collect a support bundle"), Always;
 
     /// A [`barque_upgrade::Action`] on one of the `masters` or `nodes`. The body is an upload's chunk.
     UpgradeAction { kind: String, name: String, action: String, parameters: Pairs } body: Raw =

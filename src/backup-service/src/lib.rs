@@ -43,6 +43,8 @@ pub static FAILURES: LazyLock<Counter> = LazyLock::new(Counter::default);
 pub static NEWEST: LazyLock<Gauge> = LazyLock::new(Gauge::default);
 /// The same for the bucket, as this master last saw it; 0 for none.
 pub static NEWEST_UPLOAD: LazyLock<Gauge> = LazyLock::new(Gauge::default);
+/// 1 while scheduled backups fail on this master.
+pub static FAILING: LazyLock<Gauge> = LazyLock::new(Gauge::default);
 /// 1 while this master cannot use its bucket.
 pub static UPLOAD_FAILING: LazyLock<Gauge> = LazyLock::new(Gauge::default);
 /// What the pieces are.

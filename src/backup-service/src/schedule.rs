@@ -20,7 +20,7 @@ use super::basis::{self, Basis};
 use super::error::Error;
 use super::failures::{self, Step};
 use super::service::{Backups, open};
-use super::{FAILURES, NEWEST};
+use super::{FAILING, FAILURES, NEWEST};
 
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_mins(1);
@@ -101,6 +101,7 @@ async fn keep_writing(backups: &Backups) {
                 (Some(chain(&error)), RETRY)
             }
         };
+        FAILING.set(i64::from(failure.is_some()));
         failures::record(&backups.source.store, &backups.source.world, Step::Write, failure).await;
         if timeout(pause, changes.changed()).await.is_ok() {
             sleep(SETTLE).await;

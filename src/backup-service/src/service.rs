@@ -24,7 +24,7 @@ use super::error::Error;
 use super::failures::{self, Step};
 use super::seen::{Inspected, Seen};
 use super::source::Source;
-use super::{NEWEST, NEWEST_UPLOAD, PIECES_AHEAD, UPLOAD_FAILING, stream};
+use super::{FAILING, NEWEST, NEWEST_UPLOAD, PIECES_AHEAD, UPLOAD_FAILING, stream};
 
 /// Backups on request that may run or wait at once.
 const REQUESTS_AT_ONCE: usize = 2;
@@ -185,6 +185,7 @@ impl Backups {
         }
         drop(sender);
         let written = writing.await??;
+        FAILING.set(0);
         NEWEST.set(taken_at.as_second());
         *self.seen.local.lock() = Some(Inspected { name: written.file.name.clone(), basis: written.basis.clone() });
         self.latest.send_replace(Some(written.clone()));

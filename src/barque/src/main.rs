@@ -10,7 +10,8 @@ use std::process::ExitCode;
 
 use barque_devtools::dev;
 use barque_pki::tls;
-use barque_process::{errln, errors, inherited, outln, stdout};
+use barque_process::journal::{self, Priority};
+use barque_process::{errors, inherited, outln, stdout};
 use clap::{CommandFactory, Parser};
 
 use crate::cli::{Cli, Command};
@@ -37,7 +38,7 @@ fn main() -> ExitCode {
             if let Some(release::exec::Exited(code)) = error.downcast_ref() {
                 return ExitCode::from(*code);
             }
-            errln!("barque: {}", errors::chain(&*error));
+            journal::print(Priority::Error, &format!("barque: {}", errors::chain(&*error)));
             failure
         }
     }
@@ -58,6 +59,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
             inherited::unblock_signals()?;
             barque_upgrade::launch(&config.options.data_dir);
             logging::install(&config.log)?;
+            barque_support::enable_doctor(&args.config, !args.set.is_empty() || args.runtime.is_some());
             Ok(agent::run(runtime()?, config, extensions)?)
         }
         Command::DnsServer(args) => dns_server::run(&args),

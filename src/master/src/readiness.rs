@@ -12,6 +12,7 @@ use barque_apiserver::HealthCheck;
 use barque_apiserver::pipeline::QuorumMonitor;
 use barque_store::Store;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -32,19 +33,33 @@ pub struct Readiness {
     bootstraps: bool,
     patience: Duration,
     /// When this master was last known to have what was acknowledged anywhere.
-    fresh_at: Mutex<Option<Instant>>,
+    fresh_at: watch::Sender<Option<Instant>>,
+    /// When that was first known.
+    first_fresh_at: Mutex<Option<Instant>>,
     outages: Mutex<VecDeque<Range<Instant>>>,
 }
 
 impl Readiness {
     /// Judges a replica by what [`Readiness::follow`] finds out.
     pub fn new(store: Arc<dyn Store>, bootstraps: bool, patience: Duration) -> Arc<Self> {
-        Arc::new(Self { store, bootstraps, patience, fresh_at: Mutex::default(), outages: Mutex::default() })
+        Arc::new(Self {
+            store,
+            bootstraps,
+            patience,
+            fresh_at: watch::Sender::new(None),
+            first_fresh_at: Mutex::default(),
+            outages: Mutex::default(),
+        })
     }
 
     /// Time since a quorum last confirmed that this master is up to date.
     pub fn staleness(&self) -> Option<Duration> {
-        self.fresh_at.lock().map(|at| at.elapsed())
+        self.fresh_at.borrow().map(|at| at.elapsed())
+    }
+
+    /// Changes with each such confirmation.
+    pub fn confirmations(&self) -> watch::Receiver<Option<Instant>> {
+        self.fresh_at.subscribe()
     }
 
     /// Past periods without such a confirmation, oldest first.
@@ -52,8 +67,17 @@ impl Readiness {
         self.outages.lock().clone()
     }
 
+    /// Whether a quorum confirmed this master throughout the seconds before a moment.
+    pub fn had_quorum_until(&self, moment: Instant) -> bool {
+        let is_long_before = |time: Instant| time + OUTAGE_AFTER <= moment;
+        self.first_fresh_at.lock().is_some_and(is_long_before)
+            && !self.fresh_at.borrow().is_some_and(is_long_before)
+            && self.outages.lock().iter().all(|outage| is_long_before(outage.end) || !is_long_before(outage.start))
+    }
+
     fn confirm(&self, now: Instant) {
-        let previous = self.fresh_at.lock().replace(now);
+        self.first_fresh_at.lock().get_or_insert(now);
+        let previous = self.fresh_at.send_replace(Some(now));
         if let Some(since) = previous.filter(|since| now - *since >= OUTAGE_AFTER) {
             let mut outages = self.outages.lock();
             if outages.len() == MAX_OUTAGES {
@@ -107,12 +131,23 @@ mod tests {
     use barque_store::{Leadership, MemoryStore, Revision, StoreError, Txn, TxnOutcome, View};
     use futures::FutureExt;
     use futures::future::BoxFuture;
-    use tokio::sync::watch;
 
     use super::*;
 
     /// Longest wait for anything.
     const DEADLINE: Duration = Duration::from_mins(1);
+
+    #[test]
+    fn a_master_vouches_for_no_quorum_right_after_its_start_or_an_outage() {
+        let (readiness, start) = (Readiness::new(Arc::new(MemoryStore::default()), false, PATIENCE), Instant::now());
+        let at = |second| start + Duration::from_secs(second);
+        for second in (0..=10).chain(220..=230) {
+            readiness.confirm(at(second));
+        }
+        for (second, expected) in [(1, false), (11, true), (219, false), (221, false), (230, true), (240, false)] {
+            assert_eq!(readiness.had_quorum_until(at(second)), expected, "{second}");
+        }
+    }
 
     /// A replica that does not keep up while it is stuck.
     struct Replica {

@@ -89,6 +89,12 @@ impl AllowedMasters {
         is_current.then_some(id).ok_or_else(|| Status::unavailable("the agent has had no session with the leader yet"))
     }
 
+    /// As [`Self::admit_named`], but saved ids count too, so it works after a restart without a quorum.
+    pub fn admit_listed<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+        let is_listed = *self.allowed.borrow() != Allowed::Any;
+        if is_listed { self.admit(request) } else { self.admit_named(request) }
+    }
+
     /// Completes when a master is no longer admitted.
     pub fn removed(&self, id: u64) -> impl Future<Output = ()> + Send + use<> {
         let mut allowed = self.allowed.subscribe();

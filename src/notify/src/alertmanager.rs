@@ -71,7 +71,7 @@ fn alert(cluster: &str, finding: &Finding, end: Option<Timestamp>, now: Timestam
         starts_at: finding.since.clone().unwrap_or_else(|| format_time(end.unwrap_or(now))),
         ends_at: end.map_or_else(|| NO_END.to_owned(), format_time),
         generator_url: "",
-        fingerprint: digest.iter().take(8).fold(String::new(), |hex, byte| hex + &format!("{byte:02x}")),
+        fingerprint: barque_api::hex::encode(&digest[..8]),
     }
 }
 

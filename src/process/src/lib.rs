@@ -5,6 +5,7 @@ pub mod blocking;
 pub mod errors;
 pub mod files;
 pub mod inherited;
+pub mod journal;
 pub mod parent;
 pub mod pidfile;
 pub mod program;

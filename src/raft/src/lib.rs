@@ -43,6 +43,7 @@ pub use error::OpenError;
 pub use features::{FEATURE_LEVEL, TooNew, feature_level};
 pub use fitness::survey::Survey;
 pub use fitness::verdict::Unfit;
+pub use log::db::last_write;
 pub use measure::Measured;
 pub use metrics::LeaderChange;
 pub use options::{Bounds, Member, Options, Placement, Timings};

@@ -51,6 +51,9 @@ struct State {
     /// When that template was first seen, in Unix seconds.
     since: i64,
     stage: Stage,
+    /// What became of a template that failed. The timeline records this line when it appears.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    outcome: Option<String>,
 }
 
 impl State {
@@ -74,7 +77,7 @@ impl State {
         } else {
             Stage::Trying
         };
-        Self { good, trying, since: now, stage }
+        Self { good, trying, since: now, stage, outcome: None }
     }
 }
 
@@ -242,7 +245,8 @@ impl Workloads {
                         warn!(resource = %key.resource, workload = %key.object, reason, "workload rolled back");
                         // Admission may have made another template of it, which is not tried either.
                         let next = State::next(Some(state.clone()), &restored, self.context.world.now().as_second());
-                        let saved = self.save(workload, &State { stage: Stage::Restored, ..next }).await;
+                        let outcome = Some(format!("{key} was rolled back: {reason}"));
+                        let saved = self.save(workload, &State { stage: Stage::Restored, outcome, ..next }).await;
                         let message = format!("Restored the previous Pod template: {reason}");
                         warn_about(&self.context, workload, "RolledBack", &message).await;
                         return saved;
@@ -253,7 +257,8 @@ impl Workloads {
             }
         };
         warn!(resource = %key.resource, workload = %key.object, reason, %refusal, "workload not rolled back");
-        self.save(workload, &State { stage: Stage::Settled, ..state }).await?;
+        let outcome = Some(format!("{key} failed and was not rolled back, as {refusal}: {reason}"));
+        self.save(workload, &State { stage: Stage::Settled, outcome, ..state }).await?;
         warn_about(&self.context, workload, "RollbackFailed", &format!("Not rolled back, as {refusal}: {reason}"))
             .await;
         Ok(())

@@ -9,6 +9,8 @@ use barque_acme::challenges::ChallengePaths;
 use barque_admin_server::cluster::{ClusterPaths, is_master};
 use barque_admin_server::leadership::{LeaderEvents, LeadershipPage};
 use barque_admin_server::operations::Operations;
+use barque_admin_server::support;
+use barque_admin_server::timeline::TimelineService;
 use barque_admin_server::upgrades::{self, UpgradePaths};
 use barque_admin_server::volumes::VolumePaths;
 use barque_api::world::World;
@@ -33,6 +35,7 @@ use barque_master::replica::{check_certificate, form, open, replica_options_with
 use barque_master::sessions;
 use barque_master::threads::Threads;
 use barque_master::vip::VirtualIp;
+use barque_monitor::{PreviousRun, QuorumWatch, Sender};
 use barque_pki::certificates::{self, Certificates};
 use barque_pki::tls;
 use barque_process::pidfile::PidFile;
@@ -40,6 +43,7 @@ use barque_process::{parent, shutdown};
 use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::{Client, run_duties};
 use barque_store::Store;
+use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use barque_volume_backups::VolumeBackups;
 use tokio::net::{TcpListener, TcpSocket};
@@ -162,6 +166,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
 
     master_names::ensure_in_certificate(&config, &World::system())?;
     barque_master::policy_files::check_pem(&config)?;
+    let receivers = barque_master::policy_files::receivers(&settings.extensions)?;
+    let previous_run = PreviousRun::read(&config.data_dir);
     let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
@@ -215,6 +221,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
+    let collector = Collector::new(Role::Master, settings.extensions.document(&config));
+    let routes = routes.add_service(support::service(&collector, &store));
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
     let routes = crate::node_links::start(routes, &store, &machines, &certificates, &token);
     let cluster_token = CancellationToken::new();
@@ -270,11 +278,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let balancers = duties::load_balancers(&config, store.clone(), machines);
     pipeline.reserve(duties::reserved(balancers.clone()));
     all.push(Arc::new(balancers));
-    all.push(Arc::new(LeaderEvents::new(store.clone())));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;
     let bootstraps = !off.contains("bootstrap");
-    let duties = tokio::spawn(run_duties(Arc::clone(&replicated), client, world, all, off, duty_token.clone()));
 
     tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
     tokio::spawn(master_names::keep_published(store.clone(), config.clone(), World::system(), token.clone()));
@@ -317,10 +323,14 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), fitness.clone(), World::system(), &for_agents));
     let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), fitness.clone(), World::system());
     let group = store.clone();
+    let built_api = Arc::new(std::sync::OnceLock::new());
     let mut router = Router::new(Arc::clone(&pipeline), move |user| is_master(&group, user));
     let operations =
         Operations::new(store.clone(), World::system(), config.authority_key().map(|_| certificates.clone()));
-    let findings = ClusterPaths::new(
+    let sender = Sender::new(receivers, store.cluster_id(), &config.name);
+    let watch = QuorumWatch::new(store.clone(), sender, previous_run, World::system());
+    tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&watch).run(Arc::clone(&readiness))));
+    let (findings, monitor) = ClusterPaths::new(
         store.clone(),
         Arc::clone(&pipeline),
         Arc::clone(&backups),
@@ -333,10 +343,17 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         Arc::clone(settings),
         operations.clone(),
     )?
-    .register(&mut router);
+    .with_api(Arc::clone(&built_api))
+    .register_monitored(&mut router, watch);
+    all.push(monitor);
+    all.push(Arc::new(LeaderEvents::new(store.clone()).with_readiness(Arc::clone(&readiness))));
+    let timeline = Arc::new(TimelineService::new(store.clone(), Arc::clone(&readiness)));
+    all.push(timeline.clone());
+    let duties = tokio::spawn(run_duties(Arc::clone(&replicated), client, world, all, off, duty_token.clone()));
     metrics.lock().register_collector(Box::new(findings));
     VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams), operations.clone()).register(&mut router);
     volume_backups.register(&mut router);
+    router.route(&timeline, TimelineService::report);
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
     router.route(&Arc::new(LeadershipPage::new(store.clone(), readiness)), LeadershipPage::report);
@@ -353,6 +370,8 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         operations,
     };
     router.route_raw(&Arc::new(upgrade_paths), UpgradePaths::act);
+    let streams = Arc::clone(&node_streams);
+    support::register(&mut router, collector, store.clone(), streams, certificates.clone(), Arc::clone(&metrics));
     router.assert_serves(barque_admin::routes::ALL);
     let health = Arc::clone(&fitness);
     upgrader.serving(move || barque_apiserver::HealthCheck::check(&*health));
@@ -371,6 +390,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         api = api.audit(audit);
     }
     let api = api.options(api_options(&config, &settings.extensions)).build();
+    built_api.get_or_init(|| Arc::downgrade(&api));
     let shedding = fitness.follow(Arc::clone(&api), settings.extensions.drains_unfit_masters());
     tokio::spawn(token.clone().run_until_cancelled_owned(shedding));
     let api_token = CancellationToken::new();

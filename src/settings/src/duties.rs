@@ -9,6 +9,7 @@ pub const NAMES: &[&str] = &[
     "bootstrap",
     "scheduler",
     "pod-moves",
+    "monitor",
     "deployment",
     "replicaset",
     "replicationcontroller",
@@ -71,6 +72,7 @@ pub const NAMES: &[&str] = &[
     "volume-backups",
     "sessions",
     "leader-events",
+    "timeline",
 ];
 
 /// The default list, which switches nothing off.

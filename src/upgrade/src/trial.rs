@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use barque_process::files::{self, FileError};
+use barque_process::journal::{self, Priority};
 use barque_process::pidfile::PidFile;
-use barque_process::{errln, errors, program};
+use barque_process::{errors, program};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::alarm;
 use serde::{Deserialize, Serialize};
@@ -107,7 +108,8 @@ enum Start {
 pub fn launch(data_dir: &Path) {
     // Logging is not set up yet. systemd puts this into the journal.
     if let Err(error) = try_launch(data_dir) {
-        errln!("barque: warning: running the installed binary: {}", errors::chain(&error));
+        let warning = format!("barque: warning: running the installed binary: {}", errors::chain(&error));
+        journal::print(Priority::Warning, &warning);
     }
 }
 
@@ -126,7 +128,8 @@ fn try_launch(data_dir: &Path) -> Result<(), FileError> {
         Start::RollBack(reason) => reason,
         Start::Staged => execute(&staging, &mut trial),
     };
-    errln!("barque: warning: rolling back the upgrade to {}: {reason}", trial.to.short());
+    let warning = format!("barque: warning: rolling back the upgrade to {}: {reason}", trial.to.short());
+    journal::print(Priority::Warning, &warning);
     trial.state = TrialState::RolledBack(reason);
     trial.save(&staging)
 }

@@ -1,6 +1,6 @@
 //! What is wrong with the claims' backups, for `barque cluster status` and all that shows its findings. Pure.
 
-use barque_admin::findings::{Area, Finding};
+use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::volume_backups::{age, size};
 use barque_api::node_volumes;
 use barque_api::volume_restore::{Phase, Restore};
@@ -21,6 +21,8 @@ const GRACE_SECONDS: u64 = 5 * 60;
 const VERIFY_GRACE_SECONDS: u64 = 12 * 60 * 60;
 /// Claims that get a finding each.
 const MAX_FINDINGS: usize = 10;
+/// The remedy for work in progress.
+const WAIT: &str = "wait for it";
 
 fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
     let (name, namespace) = (claim.name(), claim.namespace());
@@ -66,7 +68,7 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
                  keeps that. To go on without any data, delete the claim"
             ),
         ),
-        _ => (format!("is in progress on {node}"), "wait for it".to_owned()),
+        _ => (format!("is in progress on {node}"), WAIT.to_owned()),
     };
     let why = restore.error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
     (format!("its restore {state}{why}"), remedy)
@@ -89,7 +91,7 @@ fn of_dump(snapshot: &Snapshot, claim: &Claim) -> Option<(String, String)> {
                  To go on without it, run {accept}"
             ),
         ),
-        _ if load.task.is_some() => (format!("its dump {id} is being loaded"), "wait for it".to_owned()),
+        _ if load.task.is_some() => (format!("its dump {id} is being loaded"), WAIT.to_owned()),
         _ if loads::is_pending(snapshot, claim) || (unloaded.is_automatic && !unloaded.is_in_volume && !is_used) => (
             format!("its dump {id} waits for a Pod to load it"),
             "start its Pod, or see why that does not run".to_owned(),
@@ -216,7 +218,7 @@ fn of_schedule(claim: &Claim, now: i64) -> Option<(String, String)> {
     } else if let Some(why) = &claim.policy.problem {
         Some((why.clone(), "correct the annotation".to_owned()))
     } else if let Some(task) = record.task.as_ref().filter(|_| is_stale) {
-        Some((format!("{state}; {} is taking one", task.node), "wait for it".to_owned()))
+        Some((format!("{state}; {} is taking one", task.node), WAIT.to_owned()))
     } else if is_stale {
         Some((state, format!("run `barque volume backup {name} -n {namespace}`")))
     } else if let Some(why) = &claim.state.catalog_failure {
@@ -248,14 +250,25 @@ fn verified(claims: &[Claim], now: i64) -> String {
 
 /// A summary, and the findings. There is no summary if claims hold data and the cluster backs none up.
 pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> (Option<String>, Vec<Finding>) {
-    let finding = |problem: String, remedy: String| Finding::new(Area::VolumeBackups, problem, remedy);
+    let finding = |problem: String, remedy: String| {
+        let severity = if remedy == WAIT { Severity::Info } else { Severity::Warning };
+        Finding::new(Area::VolumeBackups, problem, remedy).coded("VolumeBackupProblem", severity)
+    };
     let all = match claims::all(snapshot, config) {
         Ok(all) => all,
-        Err(error) => return (None, vec![finding(error.to_string(), "upgrade this master".to_owned())]),
+        Err(error) => {
+            return (
+                None,
+                vec![
+                    finding(error.to_string(), "upgrade this master".to_owned())
+                        .coded(Finding::NOT_CHECKED, Severity::Warning),
+                ],
+            );
+        }
     };
     let of_claim = |claim: &Claim| -> Vec<Finding> {
-        let named =
-            |(problem, remedy)| finding(format!("claim {}/{}: {problem}", claim.namespace(), claim.name()), remedy);
+        let name = format!("{}/{}", claim.namespace(), claim.name());
+        let named = |(problem, remedy)| finding(format!("claim {name}: {problem}"), remedy).about(&name);
         problems(snapshot, claim, now).into_iter().map(named).collect()
     };
     let mut troubled = all.iter().map(of_claim).filter(|found| !found.is_empty());
@@ -268,12 +281,16 @@ pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> 
     {
         let places = message(&Vec::from_iter(places).join(", "));
         let opt_out = format!("`kubectl annotate namespace {namespace} {}=PLACE,...`", uncovered::IGNORE);
-        found.push(finding(
-            format!(
-                "namespace {namespace}: Pods write to places that are no claims, and so are in no backup: {places}"
-            ),
-            format!("keep that data in claims, or opt out with {opt_out}"),
-        ));
+        found.push(
+            finding(
+                format!(
+                    "namespace {namespace}: Pods write to places that are no claims, and so are in no backup: {places}"
+                ),
+                format!("keep that data in claims, or opt out with {opt_out}"),
+            )
+            .coded("DataOutsideClaims", Severity::Info)
+            .about(&namespace),
+        );
     }
     let count = |is_counted: &dyn Fn(&Claim) -> bool| all.iter().filter(|it| it.holds_data() && is_counted(it)).count();
     let is_sound =

@@ -13,6 +13,7 @@ mod keys;
 mod links;
 mod network;
 mod node;
+mod notifications;
 mod operations;
 mod orders;
 mod reissue;
@@ -72,6 +73,7 @@ pub struct ClusterPaths {
     /// Knows what agents and witnesses have told of their certificates.
     agents: SessionServer,
     nodes: Arc<NodeStreams>,
+    reporting: findings::Reporting,
     /// Those of the scheduler that runs when this master leads.
     profiles: Arc<Profiles>,
     /// The keys of what is stored that this master knows; the first one encrypts.
@@ -80,6 +82,8 @@ pub struct ClusterPaths {
     restart: CancellationToken,
     settings: Arc<Active>,
     operations: Operations,
+    /// Set by [`ClusterPaths::register_monitored`].
+    watch: Option<Arc<barque_monitor::QuorumWatch>>,
 }
 
 impl ClusterPaths {
@@ -112,11 +116,13 @@ impl ClusterPaths {
             certificates,
             agents,
             nodes,
+            reporting: findings::Reporting::default(),
             profiles,
             keys,
             restart,
             settings,
             operations,
+            watch: None,
         })
     }
 
@@ -127,7 +133,10 @@ impl ClusterPaths {
 
     /// Adds the routes. Returns the metric of the cluster's findings.
     pub fn register(self, router: &mut Router) -> FindingsMetric {
-        let paths = &Arc::new(self);
+        Self::add_routes(&Arc::new(self), router)
+    }
+
+    fn add_routes(paths: &Arc<Self>, router: &mut Router) -> FindingsMetric {
         router.route_raw(paths, Self::ca);
         router.route_raw(paths, Self::admit_node);
         router.route(paths, Self::reissue);
@@ -164,6 +173,7 @@ impl ClusterPaths {
         router.route(paths, Self::rotate_recovery_key);
         router.route(paths, Self::full_status);
         router.route(paths, Self::own_health);
+        router.route(paths, Self::own_report);
         router.route(paths, Self::list_operations);
         router.route(paths, Self::cancel_operation);
         router.route(paths, Self::record_upgrade);

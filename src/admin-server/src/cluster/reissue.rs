@@ -1,6 +1,6 @@
 //! The master's side of [`barque_admin::reissue`].
 
-use barque_admin::findings::{Area, Finding};
+use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::messages::Reissued;
 use barque_admin::reissue::{REQUEST_PREFIX, request_name};
 use barque_admin::routes::ReissueCertificate;
@@ -33,8 +33,8 @@ pub(super) fn finding(snapshot: &Snapshot) -> Option<Finding> {
     let names = names.take(MAX_NAMED).collect::<Vec<_>>().join(" ");
     let remedy =
         format!("if you have started them, run `kubectl certificate approve {names}`; deny a request that is obsolete");
-    (!names.is_empty())
-        .then(|| Finding::new(Area::Certificates, "machines whose certificates have expired ask for new ones", remedy))
+    let finding = Finding::new(Area::Certificates, "machines whose certificates have expired ask for new ones", remedy);
+    (!names.is_empty()).then(|| finding.coded("CertificateRequested", Severity::Warning).shared_by(names.split(' ')))
 }
 
 impl ClusterPaths {

@@ -123,7 +123,13 @@ impl ClusterPaths {
     }
 
     pub(super) async fn full_status(&self, _: &User, request: GetFullStatus) -> Result<Status, StatusError> {
-        self.describe(request.full.then_some(Depth { reads_bucket: request.bucket })).await
+        let mut status = self.describe(request.full.then_some(Depth { reads_bucket: request.bucket })).await?;
+        if let Some(health) = &mut status.health {
+            // Without a quorum, no leader has stored when the masters' problems began.
+            let lost = self.watch.as_ref().and_then(|watch| watch.lost_since());
+            barque_monitor::add_start_times(health, &self.store.view().snapshot(), lost, self.world.now());
+        }
+        Ok(status)
     }
 
     /// Without a depth, only with the problems that cost no further request.

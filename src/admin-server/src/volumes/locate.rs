@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use barque_admin::findings::{Area, Finding};
+use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::network::abridged;
 use barque_api::node_volumes::{self, DIRECTORY, UNUSED};
 use barque_api::volume_move::Move;
@@ -91,6 +91,8 @@ fn misplaced(volume: &Object, node: &str, is_deleted: bool, found_on: Option<&st
         format!("the data of claim {namespace}/{claim} is not on its node {node}{place}"),
         remedy,
     )
+    .coded("VolumeMissing", Severity::Critical)
+    .about(format!("{namespace}/{claim}"))
 }
 
 /// The bound volumes whose nodes are deleted, or ready and without their data.
@@ -131,11 +133,16 @@ pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> 
     let mut found = Vec::new();
     if !silent.is_empty() {
         let problem = format!("the volumes on {} were not checked: no agent responds there", abridged(silent));
-        found.push(Finding::new(Area::Storage, problem, "run `barque doctor` there"));
+        found.push(
+            Finding::new(Area::Storage, problem, "run `barque doctor` there")
+                .coded(Finding::NOT_CHECKED, Severity::Info),
+        );
     }
     if missing.len() > MAX_FINDINGS {
         let problem = format!("{} more volumes are not on their nodes", missing.len() - MAX_FINDINGS);
-        found.push(Finding::new(Area::Storage, problem, "see `barque volume list`"));
+        found.push(
+            Finding::new(Area::Storage, problem, "see `barque volume list`").coded("VolumeMissing", Severity::Critical),
+        );
         missing.truncate(MAX_FINDINGS);
     }
     if !missing.is_empty() {

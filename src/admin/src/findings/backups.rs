@@ -1,6 +1,6 @@
 //! Whether the newest backups can restore today's cluster, from what the masters report. No I/O.
 
-use super::{Area, BackupHealth, Finding, NewestBackup};
+use super::{Area, BackupHealth, Finding, NewestBackup, Severity};
 
 /// A backup is old after so many periods, as in the alert `BarqueBackupOld`.
 const LOCAL_PERIODS: u64 = 2;
@@ -32,7 +32,7 @@ fn judge<'a>(place: &str, known: impl Iterator<Item = &'a NewestBackup>, max_min
 pub(super) fn of_backups(masters: &[BackupHealth]) -> Vec<(Area, String, Option<Finding>)> {
     let Some(period) = masters.iter().map(|it| it.every_minutes).min() else { return Vec::new() };
     let result = |area: Area, line: String, is_well: bool| {
-        (area, line.clone(), (!is_well).then(|| Finding::new(area, line, REMEDY)))
+        (area, line.clone(), (!is_well).then(|| Finding::new(area, line, REMEDY).coded("BackupOld", Severity::Warning)))
     };
     let (line, is_well) =
         judge("on the masters", masters.iter().map(|it| &it.local), period.saturating_mul(LOCAL_PERIODS));

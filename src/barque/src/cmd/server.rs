@@ -113,6 +113,7 @@ fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(Loaded
         // A block that earlier releases ignored may name a file that is gone.
         if args.check || source.has_repeats() {
             barque_server::policy_files::check(&config, args.check)?;
+            barque_server::policy_files::check_extensions(&extensions, args.check)?;
         }
         Ok((Loaded { config, overridden }, extensions))
     })
@@ -179,6 +180,9 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     barque_process::inherited::unblock_signals()?;
     barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
+    let has_paths = [&args.data_dir, &args.tls_ca, &args.tls_certificate].into_iter().any(Option::is_some);
+    let has_addresses = args.api_listen.or(args.cluster_listen).is_some() || args.cluster_advertise.is_some();
+    barque_support::enable_doctor(&args.config, has_paths || has_addresses || !args.set.is_empty());
     let own = args.clone();
     let loader: ExtendedLoader = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
     barque_process::shutdown::run_to_end(barque_server::runtime()?, async {

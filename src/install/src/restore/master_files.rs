@@ -63,6 +63,7 @@ pub(super) fn write(
     config.check()?;
     extensions.check()?;
     policy_files::check(&config, false).map_err(Error::BackupSettings)?;
+    policy_files::check_extensions(&extensions, false).map_err(Error::BackupSettings)?;
     Ok((config, extensions, settings))
 }
 

@@ -15,8 +15,10 @@ use super::source::{self, Credentials, Opened};
 use super::{bucket, master_files};
 use crate::error::Error;
 
-/// With these, a copy would take its original's names, use up its ACME limits, or write to its bucket.
-const OF_A_COPY: [(&str, Value); 4] = [
+/// With these, a copy would take its original's names, use up its ACME limits, write to its bucket, or notify
+/// and send heartbeats in its name.
+const OF_A_COPY: [(&str, Value); 5] = [
+    ("notifications", Value::Null),
     ("publish", Value::Null),
     ("acme", Value::Null),
     ("backup.enabled", Value::Bool(false)),

@@ -76,6 +76,11 @@ impl Paths {
     }
 }
 
+/// When the replica in a directory ran last, within seconds: even an idle one rewrites its tail marker.
+pub fn last_write(data_dir: &Path) -> Option<std::time::SystemTime> {
+    Paths::new(data_dir).tail.metadata().ok()?.modified().ok()
+}
+
 /// What the database is opened for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {

@@ -9,7 +9,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use barque_input::Problem;
-use barque_process::{errln, files};
+use barque_process::files;
+use barque_process::journal::{self, Priority};
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value;
 
@@ -189,7 +190,7 @@ pub fn warn(path: &Path, message: impl Display) {
     if tracing::enabled!(tracing::Level::WARN) {
         tracing::warn!(file = %path.display(), "{message}");
     } else {
-        errln!("barque: warning: {}: {message}", path.display());
+        journal::print(Priority::Warning, &format!("barque: warning: {}: {message}", path.display()));
     }
 }
 

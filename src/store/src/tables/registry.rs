@@ -31,6 +31,12 @@ tables! {
     RESTART_LOCKS: "restartlocks.barque", Drop, Cluster, Value;
     /// What the leader's loops fail at. It is named after the first loop that had such a record.
     LOOP_FAILURES: "publishfailures.barque", Drop, Cluster, Value;
+    /// The findings that have lasted, and who has been told of them.
+    INCIDENTS: "incidents.barque", Drop, Cluster, Value;
+    /// What the leader's monitor has recorded, and the receivers that fail.
+    MONITOR_STATES: "monitorstates.barque", Drop, Cluster, Value;
+    /// The mute of notifications.
+    MUTES: "mutes.barque", Drop, Cluster, Value;
 
     /// The hashes of join tokens.
     JOIN_TOKENS: "jointokens.barque", DropOnNewMachines, Cluster, Fields("token-");
@@ -65,6 +71,13 @@ tables! {
     VOLUME_LINEAGES: "volumelineages.barque", Keep, Namespace, Value;
     /// The epochs that the cluster descends from, and whether it is a copy.
     BACKUP_HISTORY: "backuphistory.barque", Keep, Cluster, Value;
+
+    /// The timeline's entries about the cluster.
+    TIMELINE: "timeline.barque", Keep, Cluster, Value;
+    /// Its entries about applications and releases.
+    TEAM_TIMELINE: "teamtimeline.barque", Keep, Namespace, Value;
+    /// Up to which revision the store's changes are in the timeline.
+    TIMELINE_CURSORS: "timelinecursors.barque", Keep, Cluster, Value;
 
     /// The revisions of releases.
     RELEASES: "releases.barque", Keep, Namespace, Value;

@@ -23,7 +23,7 @@ const PROBE_PATH: &str = "/barque.v1.AgentStreams/Probe";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Before the second attempt, which must fail too.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-const SUCCESS_TTL: Duration = Duration::from_secs(20);
+const SUCCESS_TTL: Duration = Duration::from_secs(12);
 /// A round probes so many failing paths, and as many others.
 const MAX_PROBES: usize = 128;
 /// How long a report waits for failing paths to turn out repaired.
@@ -155,7 +155,7 @@ mod tests {
         let mut paths: Paths = (0..300).map(|number| (format!("n{number}"), path(None))).collect();
         paths.insert("blocked".to_owned(), path(Some("timed out")));
         let start = Instant::now();
-        let sizes = [0, 1, 2, 3, 20].map(|seconds| {
+        let sizes = [0, 1, 2, 3, 12].map(|seconds| {
             let now = start + Duration::from_secs(seconds);
             let round = due(&paths, now);
             assert_eq!(round[0], ("blocked".to_owned(), true));

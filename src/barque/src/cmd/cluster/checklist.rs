@@ -76,6 +76,7 @@ fn judge(facts: &Facts) -> Report {
         findings.push(found.unwrap_or_else(|| Finding::fail(check, absent, remedy)));
     }
     findings.extend(facts.health.as_ref().map(volumes));
+    findings.extend(facts.health.as_ref().map(notifications));
     findings.push(match facts.backups.as_ref().map(|list| list.recovery_key_id.as_deref()) {
         Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
         Ok(None) => {
@@ -125,6 +126,13 @@ fn volumes(health: &Health) -> Finding {
         .unwrap_or_else(|| Finding::warn("volumes", "the claims' data is in no backup", remedy))
 }
 
+/// Prometheus may watch the cluster instead, so having no receiver is only a warning.
+fn notifications(health: &Health) -> Finding {
+    let remedy = "`barque cluster config set notifications.receiversFile=FILE`; see docs/operate/notifications.md";
+    of_area("notify", Area::Notifications, health)
+        .unwrap_or_else(|| Finding::warn("notify", "there is no receiver, so nobody is told of problems", remedy))
+}
+
 fn unchecked(check: &'static str, why: &str) -> Finding {
     Finding::fail(check, format!("not checked: {why}"), ASK_AS_ADMIN)
 }
@@ -138,7 +146,7 @@ fn quorum(status: &ClusterStatus) -> Finding {
 }
 
 fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
-    let areas = OWN_CHECKS.iter().map(|(_, area, ..)| *area).chain([Area::VolumeBackups]);
+    let areas = OWN_CHECKS.iter().map(|(_, area, ..)| *area).chain([Area::VolumeBackups, Area::Notifications]);
     let elsewhere = areas.flat_map(|area| health.into_iter().flat_map(move |health| health.of(area)));
     let elsewhere: Vec<&String> = elsewhere.map(|it| &it.problem).collect();
     let problems: Vec<&str> = status.problems.iter().filter(|it| !elsewhere.contains(it)).map(String::as_str).collect();
@@ -274,7 +282,7 @@ mod tests {
         });
         let mut health = Health::default();
         health.summary.extend(OWN_CHECKS.map(|(_, area, ..)| (area, "well".to_owned())));
-        health.summary.insert(Area::VolumeBackups, "well".to_owned());
+        health.summary.extend([Area::VolumeBackups, Area::Notifications].map(|area| (area, "well".to_owned())));
         let mut teams = Teams::default();
         teams.isolation = true;
         Facts {
@@ -384,6 +392,7 @@ mod tests {
         }
         expect("fail recovery", |it| it.backups.as_mut().unwrap().recovery_key_id = None);
         expect("warn volumes", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::VolumeBackups)));
+        expect("warn notify", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::Notifications)));
         let stale = barque_admin::findings::Finding::new(Area::VolumeBackups, "old", "take one");
         expect("fail volumes", |it| it.health.as_mut().unwrap().findings.push(stale.clone()));
     }

@@ -7,7 +7,7 @@ use std::io::{IsTerminal, stderr, stdout};
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options, Reply};
-use barque_admin::findings::{Area, Finding, Health};
+use barque_admin::findings::{Area, Finding, Health, Severity};
 use barque_admin::messages::{CreatedToken, NewMember, Status, TokenRequest, Transferee};
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{
@@ -42,6 +42,9 @@ pub enum MemberAction {
         /// Exit with 1 if there is a problem.
         #[arg(long)]
         check: bool,
+        /// With --check, also exit with 1 if an application fails for reasons of its own.
+        #[arg(long, requires = "check")]
+        applications: bool,
     },
     /// List the unfinished operations, and the commands that resume or cancel them.
     Operations,
@@ -149,7 +152,7 @@ pub enum TokenAction {
 pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Result<(), Box<dyn Error>> {
     let remote = &Remote::open(&args)?;
     match action {
-        MemberAction::Status { check } => return show_status(remote, output, check).await,
+        MemberAction::Status { check, applications } => return show_status(remote, output, check, applications).await,
         MemberAction::Operations => operations::list(remote, output).await?,
         MemberAction::Cancel { kind } => operations::cancel(remote, output, kind).await?,
         MemberAction::TransferLeader { to } => transfer(remote, output, to).await?,
@@ -179,7 +182,7 @@ pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Resu
     Ok(())
 }
 
-async fn show_status(remote: &Remote, output: Output, check: bool) -> Result<(), Box<dyn Error>> {
+async fn show_status(remote: &Remote, output: Output, check: bool, applications: bool) -> Result<(), Box<dyn Error>> {
     let Reply { body: Status { mut cluster, storage, wireguard, health, .. }, mut json, .. } =
         status(remote, false).await?;
     // Of the majority, which a second question might not reach.
@@ -201,6 +204,12 @@ async fn show_status(remote: &Remote, output: Output, check: bool) -> Result<(),
     match (check, cluster.problems.is_empty(), health) {
         (true, false, _) => Err("the cluster needs attention".into()),
         (true, true, None) => Err("the cluster could not be checked completely".into()),
+        _ if applications && json.get("applications").is_none() => {
+            Err("the master is too old to check applications".into())
+        }
+        (_, _, Some(health)) if applications && !health.applications.is_empty() => {
+            Err("an application needs attention".into())
+        }
         _ => Ok(()),
     }
 }
@@ -223,6 +232,7 @@ fn summary_text(health: &Health) -> String {
         (Area::OffSite, "Off-site", "no scheduled backup goes to a bucket"),
         (Area::VolumeBackups, "Volumes", "their contents are in no backup"),
         (Area::Certificates, "Certificates", "not checked"),
+        (Area::Notifications, "Notifications", "nobody is told of problems"),
     ];
     let mut text = String::from("\n");
     for (area, title, otherwise) in areas {
@@ -232,6 +242,20 @@ fn summary_text(health: &Health) -> String {
         0 => writeln!(text, "Operations: none is unfinished."),
         count => writeln!(text, "Operations: {count} unfinished; see `barque cluster operations`."),
     };
+    if !health.applications.is_empty() {
+        text.push_str("\nApplications that fail for reasons of their own:\n");
+    }
+    for finding in &health.applications {
+        let _ = write!(text, "- {}\n{}", finding.problem, details(finding));
+    }
+    text
+}
+
+/// The lines below a problem. A master of 0.3.0 sends no severity and no start.
+fn details(Finding { remedy, impact, severity, since, .. }: &Finding) -> String {
+    let mut text = format!("  fix: {remedy}\n");
+    text.extend((!impact.is_empty()).then(|| format!("  affects: {impact}\n")));
+    text.extend(since.as_ref().map(|since| format!("  {severity}, since {since}\n")));
     text
 }
 
@@ -271,6 +295,8 @@ async fn status(remote: &Remote, bucket: bool) -> Result<Reply<Status>, CallErro
     let name = &first.body.cluster.answered_by;
     let problem = format!("{name} serves clients but is partitioned from the other masters");
     let finding = Finding::new(Area::Masters, &problem, format!("run `barque doctor` on {name}"));
+    let mut finding = finding.coded("MasterPartitioned", Severity::Warning).about(name);
+    finding.since = first.body.health.as_ref().and_then(|health| health.findings.first()?.since.clone());
     for (list, item) in [("problems", json!(problem)), ("findings", json!(finding))] {
         if let Some(list) = status.json.get_mut(list).and_then(|list| list.as_array_mut()) {
             list.push(item);
@@ -377,7 +403,7 @@ fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {
     for problem in &status.problems {
         let _ = writeln!(out, "! {problem}");
         if let Some(finding) = findings.iter().find(|it| it.problem == *problem) {
-            let _ = writeln!(out, "  fix: {}", finding.remedy);
+            out.push_str(&details(finding));
         }
     }
     out

@@ -10,12 +10,15 @@ pub mod members;
 #[cfg(test)]
 mod mock;
 mod network;
+mod notifications;
 mod old_masters;
 mod operations;
 mod revoke;
 mod rotate;
+mod support_bundle;
 mod survive;
 mod team;
+mod timeline;
 mod top;
 mod ttl;
 mod upgrade;
@@ -32,6 +35,7 @@ use crate::cmd::cluster::data::DataAction;
 use crate::cmd::cluster::members::MemberAction;
 use crate::cmd::cluster::revoke::RevocationAction;
 use crate::cmd::cluster::team::TeamAction;
+use crate::cmd::cluster::timeline::TimelineArgs;
 use crate::cmd::cluster::top::TopArgs;
 use crate::cmd::cluster::upgrade::UpgradeArgs;
 use crate::cmd::output::Output;
@@ -55,6 +59,8 @@ pub enum ClusterAction {
     /// Looking at all masters.
     #[command(flatten)]
     See(SeeAction),
+    /// Show past problems, leader changes, operations, releases and failovers.
+    Timeline(TimelineArgs),
     /// What is stored.
     #[command(flatten)]
     Data(DataAction),
@@ -75,6 +81,9 @@ pub enum ClusterAction {
     /// Show and change the settings that all masters share.
     #[command(subcommand)]
     Config(ConfigAction),
+    /// Test and mute the messages about problems.
+    #[command(subcommand)]
+    Notifications(notifications::NotificationAction),
 }
 
 /// Commands that ask all masters.
@@ -84,6 +93,8 @@ pub enum SeeAction {
     Top(TopArgs),
     /// Show certificate expiry dates.
     Certs(CertsReportArgs),
+    /// Write an archive with status, logs and checks for a bug report.
+    SupportBundle(support_bundle::SupportBundleArgs),
 }
 
 /// Runs a subcommand.
@@ -91,12 +102,15 @@ pub async fn run(ClusterArgs { remote, output, action }: ClusterArgs) -> Result<
     match action {
         ClusterAction::See(SeeAction::Top(args)) => top::run(args, remote, output).await,
         ClusterAction::See(SeeAction::Certs(args)) => certs::run(args, remote, output).await,
+        ClusterAction::Timeline(args) => timeline::run(args, remote, output).await,
+        ClusterAction::See(SeeAction::SupportBundle(args)) => support_bundle::run(args, remote, output).await,
         ClusterAction::Data(action) => Ok(data::run(remote, action, output).await?),
         ClusterAction::Revocation(action) => revoke::run(remote, action, output).await,
         ClusterAction::Access(action) => access::run(remote, action, output).await,
         ClusterAction::Team(action) => Ok(team::run(remote, action, output).await?),
         ClusterAction::Upgrade(args) => Ok(upgrade::run(args, remote, output).await?),
         ClusterAction::Config(action) => config::run(remote, action, output).await,
+        ClusterAction::Notifications(action) => notifications::run(remote, action, output).await,
         ClusterAction::Members(action) => members::run(remote, action, output).await,
     }
 }

@@ -1,0 +1,168 @@
+use super::*;
+use crate::incident::RECEIVER_FAILING;
+
+/// A leader that evaluates every five seconds, with one receiver.
+struct Run {
+    tracker: Tracker,
+    now: Now,
+    is_muted: bool,
+    is_receiver_down: bool,
+    timeline: Vec<String>,
+}
+
+impl Run {
+    fn new() -> Self {
+        let now = Now { instant: Instant::now(), time: Timestamp::UNIX_EPOCH };
+        Self { tracker: Tracker::default(), now, is_muted: false, is_receiver_down: false, timeline: Vec::new() }
+    }
+
+    /// The messages, each with its second.
+    fn during(&mut self, seconds: u64, findings: &[Finding]) -> Vec<String> {
+        let (mut health, mut messages) = (Health::default(), Vec::new());
+        (health.applications, health.findings) = findings.iter().cloned().partition(|it| it.code == "App");
+        for _ in 0..seconds / 5 {
+            let entries = self.tracker.observe(&health, self.is_muted, self.now);
+            self.timeline.extend(entries.iter().map(|it| format!("{} {} {:?}", &it.time[14..19], it.text, it.seconds)));
+            let wants = |_, is_application: bool| !is_application;
+            if let Some(message) = self.tracker.message("r", wants).filter(|_| !self.is_receiver_down) {
+                let opened = message.opened.iter().map(|it| format!("+{}", it.problem));
+                let resolved = message.resolved.iter().map(|(it, _)| format!("-{}", it.problem));
+                let lines: Vec<String> = opened.chain(resolved).collect();
+                messages.push(format!("{} {}", self.now.time.as_second(), lines.join(" ")));
+                self.tracker.mark_sent("r", wants);
+                self.tracker.retain_closed(|_| false);
+            }
+            let step = Duration::from_secs(5);
+            self.now = Now { instant: self.now.instant + step, time: self.now.time + step };
+        }
+        messages
+    }
+
+    #[track_caller]
+    fn silent(&mut self, seconds: u64, findings: &[Finding]) {
+        assert_eq!(self.during(seconds, findings), [""; 0]);
+    }
+
+    fn stored(&self) -> String {
+        serde_json::to_string(&self.tracker.incidents().collect::<Vec<_>>()).unwrap()
+    }
+
+    fn change_leader(&mut self) {
+        let stored: Vec<Incident> = serde_json::from_str(&self.stored()).unwrap();
+        self.tracker = Tracker::resume(stored, self.now.instant);
+    }
+}
+
+fn down(name: &str) -> Finding {
+    Finding::new(Area::Masters, name, "").coded("MasterDown", Severity::Warning).about(name)
+}
+
+fn unready(nodes: &[&str]) -> Finding {
+    Finding::new(Area::Nodes, nodes.join(","), "").coded("NodeNotReady", Severity::Warning).shared_by(nodes)
+}
+
+#[test]
+fn a_blip_is_ignored_and_a_short_problem_only_recorded() {
+    let mut run = Run::new();
+    run.silent(10, &[down("m1")]);
+    assert_eq!(run.stored(), "[]");
+    run.silent(20, &[down("m2")]);
+    run.silent(60, &[]);
+    assert_eq!(run.timeline, ["00:10 m2 None", "00:30 resolved: m2 Some(20)"]);
+    assert!(run.stored() == "[]" && !run.tracker.is_unsettled(run.now));
+}
+
+#[test]
+fn the_signs_of_one_fault_share_a_message_that_no_leader_repeats() {
+    let (mut run, both) = (Run::new(), [down("m1"), unready(&["n1"])]);
+    run.silent(10, &both[..1]);
+    assert_eq!(run.during(30, &both), ["25 +m1 +n1"]);
+    run.change_leader();
+    run.silent(30, &[]);
+    run.silent(30, &both);
+    assert_eq!(run.during(60, &[]), ["115 -m1 -n1"]);
+    assert_eq!(run.timeline.len(), 4);
+}
+
+#[test]
+fn a_changing_text_causes_no_write() {
+    let (mut run, mut finding) = (Run::new(), down("m1"));
+    run.during(30, &[finding.clone()]);
+    let stored = run.stored();
+    finding.problem = "for 2 min".to_owned();
+    run.silent(600, &[finding]);
+    assert_eq!(run.stored(), stored);
+}
+
+#[test]
+fn a_problem_is_sent_again_when_it_stays_worse() {
+    let mut run = Run::new();
+    assert_eq!(run.during(30, &[unready(&["a"])]), ["25 +a"]);
+    run.silent(15, &[unready(&["a", "b"])]);
+    run.silent(15, &[unready(&["a"])]);
+    assert_eq!(run.during(30, &[unready(&["a", "b"])]), ["85 +a,b"]);
+    run.silent(30, &[unready(&["b"])]);
+    assert_eq!(run.during(30, &[unready(&["b"]).coded("NodeNotReady", Severity::Critical)]), ["145 +b"]);
+}
+
+#[test]
+fn an_upgrade_is_silent_until_it_is_stuck() {
+    let (mut run, upgrade) = (Run::new(), down("upgrade").coded("OperationUnfinished", Severity::Info));
+    for node in ["a", "b", "c"] {
+        run.silent(20, &[upgrade.clone(), unready(&[node])]);
+        run.change_leader();
+    }
+    assert_eq!(run.during(3_600, &[upgrade]), ["3600 +upgrade"]);
+}
+
+#[test]
+fn a_receiver_that_was_down_hears_what_it_missed() {
+    let mut run = Run::new();
+    run.is_receiver_down = true;
+    run.silent(30, &[down("m1"), down("m2"), down("r").coded(RECEIVER_FAILING, Severity::Warning)]);
+    run.silent(30, &[]);
+    run.silent(30, &[down("m2")]);
+    run.change_leader();
+    run.is_receiver_down = false;
+    assert_eq!(run.during(30, &[down("m2")]), ["90 +m2 -m1"]);
+}
+
+#[test]
+fn only_what_outlasts_a_mute_is_sent() {
+    let mut run = Run::new();
+    run.is_muted = true;
+    run.silent(60, &[down("m1"), down("m2")]);
+    run.silent(60, &[down("m2")]);
+    run.is_muted = false;
+    assert_eq!(run.during(30, &[down("m2")]), ["120 +m2"]);
+    assert_eq!(run.timeline.len(), 3);
+}
+
+#[test]
+fn what_cannot_be_checked_is_not_resolved() {
+    let mut run = Run::new();
+    run.during(30, &[down("m1"), unready(&["a"])]);
+    let unchecked = down("?").coded(Finding::NOT_CHECKED, Severity::Warning);
+    assert_eq!(run.during(300, &[unchecked]), ["45 -a", "55 +?"]);
+}
+
+#[test]
+fn a_flapping_problem_stays_open() {
+    let (mut run, mut messages) = (Run::new(), Vec::new());
+    for _ in 0..200 {
+        messages.extend(run.during(30, &[down("m1")]));
+        messages.extend(run.during(30, &[]));
+    }
+    assert_eq!((messages.len(), run.timeline.len()), (7, 7));
+    assert_eq!(run.during(900, &[]).len(), 1);
+}
+
+#[test]
+fn applications_crowd_out_nothing() {
+    let mut run = Run::new();
+    let mut all: Vec<Finding> = (0..300).map(|it| down(&it.to_string()).coded("App", Severity::Warning)).collect();
+    run.silent(30, &all);
+    all.push(down("m1"));
+    assert_eq!(run.during(30, &all), ["55 +m1"]);
+    assert_eq!(run.tracker.incidents().count(), MAX_INCIDENTS + 1);
+}
