@@ -95,6 +95,7 @@ const NOT_IN_SCENARIOS: &[&str] = &[
     "ingress",
     "leader-events",
     "timeline",
+    "monitor",
     "publish",
     "releases",
     "service-lb-controller",

@@ -11,9 +11,15 @@ use crate::{mute, records};
 
 const REMEDY: &str = "check that server and notifications.receiversFile, and run `barque cluster notifications test`";
 
-/// Adds the receivers that fail, and a summary if there is a receiver.
-pub fn add_notifications(health: &mut Health, snapshot: &Snapshot, receivers: &Receivers, now: Timestamp) {
+/// Adds the receivers that fail, and a summary if there is a receiver. `is_off` says that this master runs no monitor.
+pub fn add_notifications(health: &mut Health, snapshot: &Snapshot, receivers: &Receivers, is_off: bool, now: Timestamp) {
     let names: Vec<&str> = receivers.all().iter().map(|it| it.name()).collect();
+    if is_off {
+        let problem = "only a lost quorum is sent, because the controller `monitor` is switched off";
+        let finding = Finding::new(Area::Notifications, problem, "add it to `duties` on all masters");
+        health.findings.extend((!names.is_empty()).then(|| finding.coded("MonitorOff", Severity::Warning)));
+        return;
+    }
     if !names.is_empty() {
         let heartbeat = if receivers.has_heartbeat() { "with" } else { "without" };
         let muted = mute::current(snapshot, now).map(|text| format!("; {text}")).unwrap_or_default();

@@ -145,7 +145,8 @@ impl ClusterPaths {
             finding.coded("OperationUnfinished", Info).about(format!("{} {}", it.kind, it.subject).trim_end())
         }));
         if let Some(watch) = &self.watch {
-            barque_monitor::add_notifications(health, &snapshot, watch.sender().receivers(), self.world.now());
+            let is_off = barque_config::switched_off(&self.config.duties).is_ok_and(|off| off.contains("monitor"));
+            barque_monitor::add_notifications(health, &snapshot, watch.sender().receivers(), is_off, self.world.now());
         }
         all
     }
