@@ -78,7 +78,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -397,6 +397,12 @@ bench-volume-backups: build clients ## Measure a volume's backup against restic 
 	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 1 --masters 1 --disable ingress --base-port 26443 \
 	  --run '$(BARQUE) dev load barque-bench/busybox:1 && $(BARQUE) dev exec h1 -- bash $(CURDIR)/benches/volume-backups.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
+
+bench-notifications: build clients ## Measure how soon a mail names each of nine faults, as root (ARGS="quorum" selects by name)
+	@$(call need,python3-aiosmtpd)
+	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 4 --masters 3 --disable ingress --base-port 26443 \
+	  --run 'bash $(CURDIR)/benches/notifications.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
 
 instructions: packages ## Count the instructions of the hot paths, and compare them with the baseline (ARGS="--accept" updates it)
 	@$(call need,valgrind)

@@ -36,6 +36,7 @@ pub fn bounded(finding: &Finding) -> Finding {
         *text = text.chars().take(MAX_CHARS).collect();
     }
     finding.objects.sort();
+    finding.objects.dedup();
     finding.objects.truncate(MAX_OBJECTS);
     finding
 }
@@ -49,11 +50,15 @@ impl Incident {
         self.finding.since.as_ref()?.parse().ok()
     }
 
-    /// Whoever has heard of a problem also hears of its end, whatever its severity is by then.
+    /// Whoever has heard of a problem also hears of its end, whatever its severity is by then. All others hear of a
+    /// receiver that fails, since it may be the only one for warnings.
     pub fn concerns(&self, receiver: &str, wants: impl Fn(Severity, bool) -> bool) -> bool {
-        let is_own_failure = self.finding.code == RECEIVER_FAILING && self.finding.subject == receiver;
-        let is_wanted = self.sent.contains_key(receiver) || wants(self.finding.severity, self.is_application);
-        self.version > 0 && is_wanted && !is_own_failure
+        let is_wanted = if self.finding.code == RECEIVER_FAILING {
+            self.finding.subject != receiver
+        } else {
+            self.sent.contains_key(receiver) || wants(self.finding.severity, self.is_application)
+        };
+        self.version > 0 && is_wanted
     }
 
     pub fn is_known_to(&self, receiver: &str) -> bool {

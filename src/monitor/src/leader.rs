@@ -110,7 +110,7 @@ impl Loop for Evaluations<'_> {
         if !is_muted {
             self.send(context).await;
         }
-        self.heartbeat().await;
+        self.heartbeat(is_muted).await;
         self.save(context).await;
 
         let is_retry_near = self.retries.values().any(|(_, delay)| *delay < PERIOD);
@@ -185,8 +185,10 @@ impl<'a> Evaluations<'a> {
         }
         self.gaps_checked = Some(began);
         let sole_source = may_have_had_quorum.then_some(watch.sender.master.as_str());
+        let mut recent = outages::count_recent(&context.store.view().snapshot(), now);
         for gap in outages::shared(own, &others).into_iter().filter(is_new) {
-            let Some((entry, incident)) = outages::report(&gap, sole_source, now) else { continue };
+            let Some((entry, incident)) = outages::report(&gap, sole_source, recent, now) else { continue };
+            recent += 1;
             self.state.outages_until = context.store.view().revision().0;
             self.record(entry);
             if let Some(incident) = incident.filter(|_| !is_muted) {
@@ -232,9 +234,9 @@ impl<'a> Evaluations<'a> {
     }
 
     /// When no receiver can be reached, a missing heartbeat is the only message left.
-    async fn heartbeat(&mut self) {
+    async fn heartbeat(&mut self, is_muted: bool) {
         let (receivers, failing) = (self.monitor.watch.sender.receivers(), self.state.failures.len());
-        let all_fail = failing > 0 && failing == receivers.all().len();
+        let all_fail = !is_muted && failing > 0 && failing == receivers.all().len();
         if !receivers.has_heartbeat() || all_fail || Instant::now() < self.next_heartbeat {
             return;
         }

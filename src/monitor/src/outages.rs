@@ -10,6 +10,7 @@ use barque_admin::notifications::Gap;
 use barque_admin::timeline::{Entry, Kind};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::table::human_duration;
+use barque_store::Snapshot;
 
 use crate::incident::Incident;
 use crate::tracker::SEND_AFTER;
@@ -37,9 +38,20 @@ pub fn shared(own: Vec<Gap>, others: &[Vec<Gap>]) -> Vec<Gap> {
     })
 }
 
-/// The timeline's entry, and for a long outage the message to receivers that no master could tell in time. With
+/// The outages of the last hour.
+pub fn count_recent(snapshot: &Snapshot, now: Timestamp) -> usize {
+    let entries = barque_timeline::read(snapshot, now - Duration::from_hours(1)..=now).entries;
+    entries.iter().filter(|entry| entry.kind == Kind::Outage).count()
+}
+
+/// The timeline's entry, and for a long outage or the third recent one the message to receivers that lack it. With
 /// `sole_source`, too few masters have responded to be sure. The time before a cluster's first quorum is no outage.
-pub fn report(gap: &Gap, sole_source: Option<&str>, now: Timestamp) -> Option<(Entry, Option<Incident>)> {
+pub fn report(
+    gap: &Gap,
+    sole_source: Option<&str>,
+    recent: usize,
+    now: Timestamp,
+) -> Option<(Entry, Option<Incident>)> {
     let length = length(gap)?;
     let end = now.checked_sub(Duration::from_millis(gap.ended_ago_ms)).ok()?;
     let (start, shown) = (end.checked_sub(length).ok()?, human_duration(length.as_secs() as i64));
@@ -54,7 +66,7 @@ pub fn report(gap: &Gap, sole_source: Option<&str>, now: Timestamp) -> Option<(E
     let mut incident = Incident::new(finding.coded("QuorumLost", severity).began(Some(start)), false);
     (incident.version, incident.ended) = (1, Some(end.as_second()));
     incident.sent = gap.notified.iter().map(|receiver| (receiver.clone(), 1)).collect();
-    Some((entry, (sole_source.is_none() && length >= SEND_AFTER).then_some(incident)))
+    Some((entry, (sole_source.is_none() && (length >= SEND_AFTER || recent == 2)).then_some(incident)))
 }
 
 #[cfg(test)]
@@ -69,7 +81,7 @@ mod tests {
 
     fn lengths(own: Gap, others: &[Vec<Gap>]) -> Vec<u64> {
         let all = shared(vec![own], others);
-        all.iter().filter_map(|it| report(it, None, Timestamp::UNIX_EPOCH)?.0.seconds).collect()
+        all.iter().filter_map(|it| report(it, None, 0, Timestamp::UNIX_EPOCH)?.0.seconds).collect()
     }
 
     #[test]
@@ -87,8 +99,10 @@ mod tests {
         let mut survivor = gap(Some(60), 0);
         survivor.notified.insert("mail".to_owned());
         let outage = &shared(vec![gap(Some(70), 0)], &[vec![survivor]])[0];
-        let incident = report(outage, None, Timestamp::UNIX_EPOCH).unwrap().1.unwrap();
+        let incident = report(outage, None, 0, Timestamp::UNIX_EPOCH).unwrap().1.unwrap();
         assert_eq!(["mail", "chat"].map(|it| incident.is_known_to(it)), [true, false]);
-        assert_eq!(report(outage, Some("m1"), Timestamp::UNIX_EPOCH).unwrap().1, None);
+        assert_eq!(report(outage, Some("m1"), 0, Timestamp::UNIX_EPOCH).unwrap().1, None);
+        let is_sent = |recent| report(&gap(Some(9), 0), None, recent, Timestamp::UNIX_EPOCH).unwrap().1.is_some();
+        assert_eq!([1, 2, 3].map(is_sent), [false, true, false]);
     }
 }

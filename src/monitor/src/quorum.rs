@@ -29,6 +29,8 @@ use crate::tracker::SEND_AFTER;
 
 /// In the data directory, only while there is no quorum.
 const MARKER: &str = "no-quorum.json";
+/// The marker is rewritten this often. One that the master has long outlived was left behind by a downgrade.
+const MARKER_PERIOD: Duration = Duration::from_mins(1);
 const MAX_GAPS: usize = 32;
 
 /// A gap that has not ended. A file keeps it across a restart.
@@ -50,10 +52,12 @@ impl PreviousRun {
     /// Call this before the replica is opened. Without a readable marker, the master had a quorum until it stopped.
     pub fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(MARKER);
-        let stopped = barque_raft::last_write(data_dir).and_then(|time| Timestamp::try_from(time).ok());
-        let marker = stopped.map(|stopped| {
-            let marker = files::read_text(&path).ok().and_then(|text| serde_json::from_str(&text).ok());
-            marker.unwrap_or_else(|| Marker { since: stopped.as_second(), notified: BTreeSet::new() })
+        let marker = barque_raft::last_write(data_dir).and_then(|stopped| {
+            let is_current =
+                path.metadata().and_then(|it| it.modified()).is_ok_and(|it| it + 3 * MARKER_PERIOD > stopped);
+            let text = files::read_text(&path).ok().filter(|_| is_current);
+            let at_stop = Marker { since: Timestamp::try_from(stopped).ok()?.as_second(), notified: BTreeSet::new() };
+            Some(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or(at_stop))
         });
         Self { path, marker }
     }
@@ -141,8 +145,7 @@ impl QuorumWatch {
                 self.current.send_modify(|current| *current = current.take().or(Some(loss)));
             }
             if is_late {
-                let is_loss = self.lost_since().is_some();
-                if is_loss {
+                if self.lost_since().is_some() {
                     error!(unreachable = self.unreachable(), "this master reaches no quorum; writes fail here");
                 }
                 let _ = confirmations.changed().await;
@@ -171,7 +174,7 @@ impl QuorumWatch {
             let notified = changes.borrow_and_update().as_ref().map(|loss| loss.notified.clone());
             let marker = self.lost_since().zip(notified);
             let marker = marker.map(|(since, notified)| Marker { since: since.as_second(), notified });
-            let path = self.path.clone();
+            let (path, period) = (self.path.clone(), if marker.is_some() { MARKER_PERIOD } else { Duration::MAX });
             let written = tokio::task::spawn_blocking(move || match marker {
                 Some(marker) => files::write(&path, serde_json::json!(marker).to_string().as_bytes()),
                 None if path.exists() => files::remove(&path),
@@ -180,7 +183,7 @@ impl QuorumWatch {
             if let Ok(Err(error)) = written.await {
                 warn!(%error, "saving the start of an outage failed; after a restart its length may be wrong");
             }
-            let _ = changes.changed().await;
+            let _ = timeout(period, changes.changed()).await;
         }
     }
 
@@ -263,5 +266,7 @@ mod tests {
             files::write(&dir.path().join(MARKER), marker.as_bytes()).unwrap();
             assert_eq!(since(), Some(expected));
         }
+        std::fs::File::open(dir.path().join(MARKER)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert_eq!(since(), Some(500), "a stale marker");
     }
 }

@@ -12,7 +12,13 @@ use crate::{mute, records};
 const REMEDY: &str = "check that server and notifications.receiversFile, and run `barque cluster notifications test`";
 
 /// Adds the receivers that fail, and a summary if there is a receiver. `is_off` says that this master runs no monitor.
-pub fn add_notifications(health: &mut Health, snapshot: &Snapshot, receivers: &Receivers, is_off: bool, now: Timestamp) {
+pub fn add_notifications(
+    health: &mut Health,
+    snapshot: &Snapshot,
+    receivers: &Receivers,
+    is_off: bool,
+    now: Timestamp,
+) {
     let names: Vec<&str> = receivers.all().iter().map(|it| it.name()).collect();
     if is_off {
         let problem = "only a lost quorum is sent, because the controller `monitor` is switched off";

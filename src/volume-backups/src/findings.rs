@@ -273,9 +273,10 @@ pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> 
     };
     let mut troubled = all.iter().map(of_claim).filter(|found| !found.is_empty());
     let mut found: Vec<Finding> = troubled.by_ref().take(MAX_FINDINGS).flatten().collect();
-    if let more @ 1.. = troubled.count() {
+    let rest: Vec<String> = troubled.map(|found| found[0].subject.clone()).collect();
+    if let more @ 1.. = rest.len() {
         let more = format!("{more} more claims have problems with their backups");
-        found.push(finding(more, "see `barque volume backups --all-namespaces`".to_owned()));
+        found.push(finding(more, "see `barque volume backups --all-namespaces`".to_owned()).shared_by(rest));
     }
     for (namespace, places) in config.enabled.then(|| uncovered::all(snapshot)).into_iter().flatten().take(MAX_FINDINGS)
     {

@@ -93,6 +93,7 @@ fn misplaced(volume: &Object, node: &str, is_deleted: bool, found_on: Option<&st
     )
     .coded("VolumeMissing", Severity::Critical)
     .about(format!("{namespace}/{claim}"))
+    .shared_by([node])
 }
 
 /// The bound volumes whose nodes are deleted, or ready and without their data.
@@ -132,18 +133,19 @@ pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> 
     }
     let mut found = Vec::new();
     if !silent.is_empty() {
-        let problem = format!("the volumes on {} were not checked: no agent responds there", abridged(silent));
+        let problem = format!("the volumes on {} were not checked: no agent responds there", abridged(silent.clone()));
         found.push(
             Finding::new(Area::Storage, problem, "run `barque doctor` there")
-                .coded(Finding::NOT_CHECKED, Severity::Info),
+                .coded(Finding::NOT_CHECKED, Severity::Info)
+                .shared_by(silent),
         );
     }
     if missing.len() > MAX_FINDINGS {
         let problem = format!("{} more volumes are not on their nodes", missing.len() - MAX_FINDINGS);
-        found.push(
-            Finding::new(Area::Storage, problem, "see `barque volume list`").coded("VolumeMissing", Severity::Critical),
-        );
-        missing.truncate(MAX_FINDINGS);
+        let claim = |volume: &Object| ["namespace", "name"].map(|it| volume.text(&["spec", "claimRef", it])).join("/");
+        let rest = missing.drain(MAX_FINDINGS..).map(|(volume, ..)| claim(volume));
+        let finding = Finding::new(Area::Storage, problem, "see `barque volume list`");
+        found.push(finding.coded("VolumeMissing", Severity::Critical).shared_by(rest));
     }
     if !missing.is_empty() {
         let wanted: Vec<String> = missing.iter().map(|(volume, ..)| volume.name().to_owned()).collect();

@@ -8,8 +8,12 @@ const LOCAL_PERIODS: u64 = 2;
 const UPLOAD_PERIODS: u64 = 3;
 const REMEDY: &str = "run `barque cluster backup now`, and see `barque cluster backup list`";
 
-/// A line about the best backup that any master knows in a place, and whether that is good enough.
-fn judge<'a>(place: &str, known: impl Iterator<Item = &'a NewestBackup>, max_minutes: u64) -> (String, bool) {
+/// A line about the best backup that any master knows in a place, and a severity unless that is good enough.
+fn judge<'a>(
+    place: &str,
+    known: impl Iterator<Item = &'a NewestBackup>,
+    max_minutes: u64,
+) -> (String, Option<Severity>) {
     let rank = |newest: &&NewestBackup| match newest {
         NewestBackup::Found { age_seconds, lacks } => (usize::from(!lacks.is_empty()), *age_seconds),
         NewestBackup::Missing => (2, 0),
@@ -18,31 +22,41 @@ fn judge<'a>(place: &str, known: impl Iterator<Item = &'a NewestBackup>, max_min
     match known.min_by_key(rank) {
         Some(NewestBackup::Found { age_seconds, lacks }) if lacks.is_empty() => {
             let minutes = age_seconds / 60;
-            (format!("the newest backup {place} is {minutes} min old"), minutes <= max_minutes)
+            (
+                format!("the newest backup {place} is {minutes} min old"),
+                (minutes > max_minutes).then_some(Severity::Warning),
+            )
         }
-        Some(NewestBackup::Found { lacks, .. }) => {
-            (format!("the newest backup {place} predates a change of the cluster's {}", lacks.join(", ")), false)
+        Some(NewestBackup::Found { age_seconds, lacks }) => {
+            // Its successor is on the way, or else the failure is a finding.
+            let severity = if age_seconds / 60 > max_minutes { Severity::Warning } else { Severity::Info };
+            (
+                format!("the newest backup {place} predates a change of the cluster's {}", lacks.join(", ")),
+                Some(severity),
+            )
         }
-        Some(NewestBackup::Unknown { why }) => (format!("the backups {place} were not checked: {why}"), false),
-        Some(NewestBackup::Missing) | None => (format!("there is no backup {place}"), false),
+        Some(NewestBackup::Unknown { why }) => {
+            (format!("the backups {place} were not checked: {why}"), Some(Severity::Warning))
+        }
+        Some(NewestBackup::Missing) | None => (format!("there is no backup {place}"), Some(Severity::Warning)),
     }
 }
 
 /// A summary for each place to which backups are scheduled, and its finding.
 pub(super) fn of_backups(masters: &[BackupHealth]) -> Vec<(Area, String, Option<Finding>)> {
     let Some(period) = masters.iter().map(|it| it.every_minutes).min() else { return Vec::new() };
-    let result = |area: Area, line: String, is_well: bool| {
-        (area, line.clone(), (!is_well).then(|| Finding::new(area, line, REMEDY).coded("BackupOld", Severity::Warning)))
+    let result = |area: Area, line: String, severity: Option<Severity>| {
+        (area, line.clone(), severity.map(|severity| Finding::new(area, line, REMEDY).coded("BackupOld", severity)))
     };
-    let (line, is_well) =
+    let (line, severity) =
         judge("on the masters", masters.iter().map(|it| &it.local), period.saturating_mul(LOCAL_PERIODS));
     let is_due = masters.iter().any(|it| it.is_due && !matches!(it.local, NewestBackup::Unknown { .. }));
-    let mut all = vec![result(Area::Backups, line, is_well || is_due)];
+    let mut all = vec![result(Area::Backups, line, severity.filter(|_| !is_due))];
     let off_site = || masters.iter().filter_map(|it| it.off_site.as_ref());
     if let Some((bucket, _)) = off_site().next() {
         let known = off_site().map(|(_, newest)| newest);
-        let (line, is_well) = judge(&format!("in {bucket}"), known, period.saturating_mul(UPLOAD_PERIODS));
-        all.push(result(Area::OffSite, line, is_well));
+        let (line, severity) = judge(&format!("in {bucket}"), known, period.saturating_mul(UPLOAD_PERIODS));
+        all.push(result(Area::OffSite, line, severity));
     }
     all
 }

@@ -25,6 +25,7 @@ pub const MASTER_STATE: &[&str] = &[
     "log",
     "log.tail",
     "log.torn-#",
+    "no-quorum.json",
     "pid",
     "rejoin.json",
     "rejoin.tmp",

@@ -3,13 +3,14 @@
 //! A finding must last before anybody hears of it, and must stay away before it is resolved, so that restarts
 //! and rollouts are silent.
 
+mod masking;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use barque_admin::findings::{Area, Finding, Health, Severity};
+use barque_admin::findings::{Finding, Health, Severity};
 use barque_admin::timeline::Entry;
 use barque_api::clock;
 use barque_api::k8s_openapi::jiff::Timestamp;
@@ -17,9 +18,12 @@ use barque_api::world::format_time;
 use barque_notify::Message;
 use tokio::time::Instant;
 
+use self::masking::masks;
 use crate::incident::{Incident, bounded};
 
 const STORE_AFTER: Duration = Duration::from_secs(10);
+/// A shorter finding counts when it has come back twice, each time within this long.
+const RETURN_WITHIN: Duration = Duration::from_secs(30);
 pub const SEND_AFTER: Duration = Duration::from_secs(25);
 const SEND_INFO_AFTER: Duration = Duration::from_hours(1);
 const RESOLVE_AFTER: Duration = Duration::from_secs(15);
@@ -43,6 +47,8 @@ struct Open {
     incident: Incident,
     is_stored: bool,
     first_seen: Instant,
+    /// How often it came back before it was stored.
+    returns: u32,
     /// An earlier leader has seen it, and this one has not.
     is_inherited: bool,
     missing_since: Option<Now>,
@@ -51,7 +57,15 @@ struct Open {
 
 impl Open {
     fn new(incident: Incident, is_inherited: bool, first_seen: Instant) -> Self {
-        Self { incident, is_stored: is_inherited, first_seen, is_inherited, missing_since: None, differs_since: None }
+        Self {
+            incident,
+            is_stored: is_inherited,
+            first_seen,
+            returns: 0,
+            is_inherited,
+            missing_since: None,
+            differs_since: None,
+        }
     }
 
     fn age(&self, now: Now) -> Duration {
@@ -75,14 +89,18 @@ impl Open {
     fn update(&mut self, mut latest: Finding, now: Now) -> Option<Entry> {
         let (incident, was_missing) = (&mut self.incident, self.missing_since.take().is_some());
         self.is_inherited = false;
+        if was_missing && !self.is_stored {
+            (self.first_seen, self.returns) = (now.instant, self.returns + 1);
+        }
         let before = &incident.finding;
         let further = latest.objects.iter().filter(|it| !before.objects.contains(it)).count();
         let is_worse = latest.severity > before.severity || further > 0;
         let differs = latest.severity != before.severity || latest.objects != before.objects;
         // Machines that restart one after another are no lasting problem.
         let has_moved_on = further > 0 && further == latest.objects.len();
-        if incident.version == 0 && has_moved_on {
-            self.first_seen = now.instant;
+        let was_normal = before.severity == Severity::Info && latest.severity > Severity::Info;
+        if incident.version == 0 && (has_moved_on || was_normal) {
+            (self.first_seen, self.returns) = (now.instant, 0);
         } else {
             latest.since.clone_from(&before.since);
         }
@@ -95,7 +113,8 @@ impl Open {
             }
             return None;
         }
-        if incident.version > 0 && now.instant - *self.differs_since.get_or_insert(now.instant) < SEND_AFTER {
+        let delay = if !is_worse && incident.version > FLAPS { RESOLVE_FLAPPING_AFTER } else { SEND_AFTER };
+        if incident.version > 0 && now.instant - *self.differs_since.get_or_insert(now.instant) < delay {
             return None;
         }
         self.differs_since = None;
@@ -153,6 +172,8 @@ impl Tracker {
     /// Takes an evaluation, and returns what the timeline gains. While muted, no further incident becomes due.
     pub fn observe(&mut self, health: &Health, is_muted: bool, now: Now) -> Vec<Entry> {
         let present = by_key(health, now.time);
+        // An operation may restart a machine several times.
+        self.open.retain(|key, open| open.is_stored || present.contains_key(key) || health.operations.is_empty());
         let mut entries = self.close_missing(&present, now);
         for (key, latest) in present {
             let peers = self.open.values().filter(|it| it.incident.is_application == latest.is_application).count();
@@ -163,7 +184,8 @@ impl Tracker {
             }
         }
         for open in self.open.values_mut() {
-            open.is_stored |= now.instant - open.first_seen >= STORE_AFTER;
+            let has_lasted = open.missing_since.is_none() && now.instant - open.first_seen >= STORE_AFTER;
+            open.is_stored |= has_lasted || open.returns >= 2;
         }
         // The other signs of the same fault go into the same message.
         let has_news = self.open.values().any(|it| it.is_due(now) && it.is_urgent() && !it.incident.is_application);
@@ -180,20 +202,17 @@ impl Tracker {
     }
 
     fn close_missing(&mut self, present: &BTreeMap<String, Incident>, now: Now) -> Vec<Entry> {
-        let unchecked = present.values().map(|it| &it.finding).filter(|it| it.code == Finding::NOT_CHECKED);
-        let unchecked: Vec<Area> = unchecked.map(|it| it.area).collect();
-        self.open.retain(|key, open| open.is_stored || present.contains_key(key));
         self.ends.retain(|key, (_, last)| now.instant - *last < FLAP_WINDOW || self.open.contains_key(key));
         let is_over = |key: &String, open: &mut Open| {
             if present.contains_key(key) {
                 return false;
             }
-            let Finding { area, code, .. } = &open.incident.finding;
-            if code != Finding::NOT_CHECKED && unchecked.iter().any(|it| it == area || *it == Area::Other) {
-                open.missing_since = Some(now);
+            if open.incident.version > 0 && present.values().any(|it| masks(&it.finding, &open.incident.finding)) {
+                (open.missing_since, open.differs_since) = (None, None);
                 return false;
             }
             let delay = match self.ends.get(key) {
+                _ if !open.is_stored => RETURN_WITHIN,
                 Some((FLAPS.., _)) => RESOLVE_FLAPPING_AFTER,
                 _ if open.is_inherited && open.incident.version > 0 => RESOLVE_INHERITED_AFTER,
                 _ => RESOLVE_AFTER,
@@ -232,7 +251,7 @@ impl Tracker {
         self.open.values().any(|open| {
             let is_new = open.incident.version == 0 && now.instant - open.first_seen < SEND_AFTER;
             let is_ending = open.missing_since.is_some_and(|since| now.instant - since.instant < RESOLVE_AFTER);
-            is_new || is_ending || open.differs_since.is_some()
+            is_new || is_ending || open.differs_since.is_some_and(|since| now.instant - since < SEND_AFTER)
         })
     }
 

@@ -1,3 +1,5 @@
+use barque_admin::findings::Area;
+
 use super::*;
 use crate::incident::RECEIVER_FAILING;
 
@@ -147,6 +149,13 @@ fn what_cannot_be_checked_is_not_resolved() {
 }
 
 #[test]
+fn a_short_problem_that_keeps_returning_is_sent() {
+    let mut run = Run::new();
+    let cycle = |_| [run.during(5, &[down("m1")]), run.during(15, &[])].concat();
+    assert_eq!((0..10).flat_map(cycle).collect::<Vec<_>>(), ["40 +m1"]);
+}
+
+#[test]
 fn a_flapping_problem_stays_open() {
     let (mut run, mut messages) = (Run::new(), Vec::new());
     for _ in 0..200 {
@@ -155,6 +164,20 @@ fn a_flapping_problem_stays_open() {
     }
     assert_eq!((messages.len(), run.timeline.len()), (7, 7));
     assert_eq!(run.during(900, &[]).len(), 1);
+}
+
+#[test]
+fn a_node_that_flaps_beside_a_dead_one_is_sent_a_few_times() {
+    let mut run = Run::new();
+    let cycle = |_| run.during(60, &[unready(&["a"])]).len() + run.during(60, &[unready(&["a", "b"])]).len();
+    assert_eq!((0..50).map(cycle).sum::<usize>(), 4);
+}
+
+#[test]
+fn a_warning_must_last_even_after_a_long_operation() {
+    let mut run = Run::new();
+    run.silent(600, &[down("m1").coded("MasterDown", Severity::Info)]);
+    assert_eq!(run.during(30, &[down("m1")]), ["625 +m1"]);
 }
 
 #[test]

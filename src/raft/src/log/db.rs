@@ -77,8 +77,9 @@ impl Paths {
 }
 
 /// When the replica in a directory ran last, within seconds: even an idle one rewrites its tail marker.
+/// `None` if none has run there.
 pub fn last_write(data_dir: &Path) -> Option<std::time::SystemTime> {
-    Paths::new(data_dir).tail.metadata().ok()?.modified().ok()
+    Paths::new(data_dir).tail.metadata().ok()?.modified().ok().filter(|time| *time > std::time::UNIX_EPOCH)
 }
 
 /// What the database is opened for.

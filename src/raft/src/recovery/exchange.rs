@@ -55,6 +55,10 @@ pub(super) fn staging(data_dir: &Path) -> Result<PathBuf, OpenError> {
 /// if there were any.
 pub(super) fn exchange(data_dir: &Path, aside: &str) -> Result<Option<PathBuf>, OpenError> {
     let old = is_occupied(data_dir);
+    // The outage goes on, and `last_write` dates it. Only the timeline depends on that.
+    if let Ok(tail) = fs::File::open(data_dir.join(STAGING).join("log.tail")) {
+        let _ = tail.set_modified(crate::log::db::last_write(data_dir).unwrap_or(std::time::UNIX_EPOCH));
+    }
     let aside = unused(data_dir, aside);
     let journal = Journal { step: Step::MoveAside, aside: aside.clone() };
     write(data_dir, &journal)?;

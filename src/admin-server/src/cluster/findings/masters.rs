@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use barque_admin::expiry;
-use barque_admin::findings::{Area, Finding, Health, NewestBackup, Severity};
+use barque_admin::findings::{Area, BackupHealth, Finding, Health, NewestBackup, Severity};
 use barque_admin::messages::{OwnHealth, OwnReport};
 use barque_admin::network::abridged;
 use barque_admin::operations::Kind;
@@ -26,7 +26,8 @@ use super::{Depth, api, certificates};
 use crate::cluster::ClusterPaths;
 use crate::cluster::orders::Connections;
 
-/// For a master's own report: its directory of backups may hang.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
+/// For a master's own report.
 const OWN_TIMEOUT: Duration = Duration::from_secs(4);
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// With more agents, a report lists only the certificates that expire soon.
@@ -37,6 +38,7 @@ const MAX_AGENTS: usize = 100;
 pub(in crate::cluster) struct Reporting {
     connections: Connections,
     agents: AgentPaths,
+    reading_backups: Arc<tokio::sync::Mutex<()>>,
     api: Arc<OnceLock<Weak<Api>>>,
 }
 
@@ -175,7 +177,23 @@ impl ClusterPaths {
         if certificates.agents.len() > MAX_AGENTS {
             certificates.agents.retain(|it| it["daysLeft"].as_i64().is_none_or(|days| days <= expiry::NOTICE_DAYS));
         }
-        OwnHealth { certificates, backups: self.backups.health(false).await }
+        OwnHealth { certificates, backups: self.backup_health().await }
+    }
+
+    /// A directory that hangs takes one thread, however often it is checked, and hides no other finding.
+    async fn backup_health(&self) -> Option<BackupHealth> {
+        let (backups, lock) = (Arc::clone(&self.backups), Arc::clone(&self.reporting.reading_backups));
+        let read = async {
+            let turn = lock.lock_owned().await;
+            tokio::spawn(async move { (backups.health(false).await, turn).0 }).await
+        };
+        if let Ok(Ok(health)) = timeout(DIRECTORY_TIMEOUT, read).await {
+            return health;
+        }
+        let (config, unknown) = (self.config.backups(), NewestBackup::Unknown { why: "their directory hangs".into() });
+        let mut health = BackupHealth::new(config.every_minutes, unknown.clone());
+        health.off_site = config.s3.map(|s3| (s3.location(), unknown));
+        Some(health)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use barque_admin::findings::Severity::{self, Critical, Info, Warning};
 use barque_admin::findings::{Area, Finding};
 use barque_admin::status::ClusterStatus;
-use barque_raft::{Survey, Unfit};
+use barque_raft::{Member, Survey, Unfit};
 use barque_store::MasterId;
 
 /// Entries that a member may lack without it being a problem.
@@ -127,6 +127,12 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
         }
     }
     found
+}
+
+pub fn of_former(Member { name, address, .. }: Member) -> Finding {
+    let problem = format!("{name}, a master from before the restore, runs at {address}: there may be two clusters");
+    let remedy = "copy its data directory if you may need its later writes, and run `barque reset --force` there";
+    Finding::new(Area::Masters, problem, remedy).coded("FormerMasterRunning", Critical).about(name)
 }
 
 /// Not among [`of_members`], which scripts wait on during an upgrade.

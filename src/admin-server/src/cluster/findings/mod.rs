@@ -6,6 +6,7 @@ mod api;
 mod certificates;
 mod conditions;
 mod handshakes;
+mod lines;
 mod masters;
 mod members;
 mod metric;
@@ -18,7 +19,7 @@ use barque_admin::findings::{Area, Finding, Health};
 use barque_admin::operations::Kind;
 use barque_admin::status::{BrokenLink, ClusterStatus};
 use barque_backup_service::failures::{self, Step};
-use barque_raft::{Member, Survey};
+use barque_raft::Survey;
 use barque_store::tables::DecodeError;
 use barque_store::{Store, StoreError, Term};
 
@@ -39,22 +40,9 @@ pub(super) fn undecodable(area: Area, error: &DecodeError) -> Finding {
     finding.coded(Finding::NOT_CHECKED, Warning).about(error.key.to_string())
 }
 
-/// What stays the same in a line while its problem lasts: the words before the details, without figures.
-fn stem(problem: &str) -> String {
-    const MAX_WORDS: usize = 12;
-    let words = problem.split([':', ';']).next().unwrap_or_default().split_whitespace();
-    words.filter(|word| word.contains(char::is_alphabetic)).take(MAX_WORDS).collect::<Vec<_>>().join(" ")
-}
-
-/// For checks that give plain lines.
-fn add(
-    health: &mut Health,
-    (area, code, severity): (Area, &str, Severity),
-    remedy: &str,
-    problems: impl IntoIterator<Item = String>,
-) {
-    let finding = |problem: String| Finding::new(area, &problem, remedy).coded(code, severity).about(stem(&problem));
-    health.findings.extend(problems.into_iter().map(finding));
+/// Whether masters may differ for the moment.
+fn is_rolling(health: &Health) -> bool {
+    health.operations.iter().any(|it| matches!(it.kind, Kind::Settings | Kind::Upgrade | Kind::Join))
 }
 
 impl ClusterPaths {
@@ -68,70 +56,35 @@ impl ClusterPaths {
         let (snapshot, mut all) = (self.store.view().snapshot(), Health::default());
         let health = &mut all;
         health.findings = of_members(status, survey);
-        add(
-            health,
-            (Area::Masters, "ReplicaFailed", Critical),
-            "see docs/operate/disaster-recovery.md",
-            self.store.diagnosis(),
-        );
-        let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
-        let exceeded = exceeded.map(|usage| StoreError::quota_message(usage.used_bytes, usage.quota_bytes));
-        add(
-            health,
-            (Area::Storage, "DatastoreQuotaExceeded", Critical),
-            "see docs/operate/datastore-quota.md",
-            exceeded,
-        );
-        let retry = "remove the cause, and run `barque cluster backup now`";
-        for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
-            add(
-                health,
-                (area, "BackupFailing", Warning),
-                retry,
-                failures::problems(&snapshot, &self.store.members(), step),
-            );
-        }
-        let log = "see `journalctl -u barque` on the leader";
-        add(
-            health,
-            (Area::Controllers, "ControllerFailing", Warning),
-            log,
-            barque_runtime::loops::problems(&snapshot, Term(status.term)),
-        );
-        add(
-            health,
-            (Area::Controllers, "ReleasesUnwatched", Warning),
-            log,
-            barque_releases::problem(&snapshot, status.term),
-        );
-        add(
-            health,
-            (Area::Network, "MasterNodeLinkDown", Warning),
-            "run `barque doctor` on both machines",
-            links::problems(broken_links),
-        );
-        let unique = "see docs/operate/unique-pods.md";
-        add(
-            health,
-            (Area::Nodes, "UniquePodsBlocked", Critical),
-            unique,
-            crate::unique_pods::problems(&snapshot, Term(status.term)),
-        );
         match self.operations.list() {
             Ok(operations) => health.operations = operations,
             Err(error) => health.findings.push(undecodable(Area::Operations, &error)),
         }
-        let is_rolling =
-            health.operations.iter().any(|it| matches!(it.kind, Kind::Settings | Kind::Upgrade | Kind::Join));
-        let unless_rolling = if is_rolling { Info } else { Warning };
+        let (term, unless_rolling) = (Term(status.term), if is_rolling(health) { Info } else { Warning });
+        let mut add = |area: Area, code: &str, severity: Severity, remedy: &str, lines: Vec<String>| {
+            health.findings.extend(lines.iter().map(|line| Finding::new(area, line, remedy).coded(code, severity)));
+        };
+        let failed = Vec::from_iter(self.store.diagnosis());
+        add(Area::Masters, "ReplicaFailed", Critical, "see docs/operate/disaster-recovery.md", failed);
+        let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
+        let exceeded = Vec::from_iter(exceeded.map(|it| StoreError::quota_message(it.used_bytes, it.quota_bytes)));
+        add(Area::Storage, "DatastoreQuotaExceeded", Critical, "see docs/operate/datastore-quota.md", exceeded);
+        let retry = "remove the cause, and run `barque cluster backup now`";
+        for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
+            add(area, "BackupFailing", Warning, retry, failures::problems(&snapshot, &self.store.members(), step));
+        }
+        let doctor = "run `barque doctor` on both machines";
+        add(Area::Network, "MasterNodeLinkDown", Warning, doctor, links::problems(broken_links));
+        let unique = "see docs/operate/unique-pods.md";
+        add(Area::Nodes, "UniquePodsBlocked", Critical, unique, crate::unique_pods::problems(&snapshot, term));
         let settings = barque_cluster_settings::reports::problems(&self.store);
-        add(
-            health,
-            (Area::Settings, "SettingsDiffer", unless_rolling),
-            "see `barque cluster operations`, and docs/operate/cluster-settings.md",
-            settings,
-        );
-        add(health, (Area::Masters, "DuplicateMaster", Critical), unique, duplicates::problems(&self.store));
+        let remedy = "see `barque cluster operations`, and docs/operate/cluster-settings.md";
+        add(Area::Settings, "SettingsDiffer", unless_rolling, remedy, settings);
+        add(Area::Masters, "DuplicateMaster", Critical, unique, duplicates::problems(&self.store));
+        let failing = barque_runtime::loops::problems(&snapshot, term);
+        health.findings.extend(failing.iter().map(|line| lines::of_controller(line, "ControllerFailing")));
+        let unwatched = barque_releases::problem(&snapshot, status.term);
+        health.findings.extend(unwatched.map(|line| lines::of_controller(&line, "ReleasesUnwatched")));
         let (summary, finding) = nodes::of_nodes(&snapshot);
         health.summary.insert(Area::Nodes, summary);
         health.findings.extend(finding);
@@ -171,27 +124,15 @@ impl ClusterPaths {
             Ok(network) => health.network = network,
             Err(error) => health.network.problems.push(format!("the Pod network was not checked: {error}")),
         }
-        add(
-            health,
-            (Area::Network, "PodNetworkFault", Warning),
-            "run `barque doctor` on the nodes in question",
-            health.network.problems.clone(),
-        );
+        let is_rolling = is_rolling(health);
+        health.findings.extend(health.network.problems.iter().map(|line| lines::of_network(line, is_rolling)));
         health.findings.extend(volumes);
         let (config, now) = (self.config.backups().volumes, self.world.now().as_second());
         let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);
         health.summary.extend(summary.map(|line| (Area::VolumeBackups, line)));
         health.findings.extend(findings);
         match former {
-            Ok(running) => {
-                health.findings.extend(running.into_iter().map(|Member { name, address, .. }| {
-                    Finding::new(
-                    Area::Masters,
-                    format!("{name}, a master from before the restore, runs at {address}: there may be two clusters"),
-                    "copy its data directory if you may need its later writes, and run `barque reset --force` there",
-                ).coded("FormerMasterRunning", Critical).about(name)
-                }))
-            }
+            Ok(running) => health.findings.extend(running.into_iter().map(members::of_former)),
             Err(error) => health.findings.push(undecodable(Area::Masters, &error)),
         }
         // Last, because workloads join the findings of their causes.
@@ -199,16 +140,5 @@ impl ClusterPaths {
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));
             workloads::add(health, &snapshot, self.world.now(), workloads::Addons::of(&self.config));
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_subject_keeps_names_and_drops_what_changes() {
-        assert_eq!(stem("m1 fails to upload backups: 403 at 12:00"), "m1 fails to upload backups");
-        assert_eq!(stem("3 more nodes report a fault; see x"), stem("14 more nodes report a fault"));
     }
 }

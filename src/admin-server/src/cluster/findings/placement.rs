@@ -37,9 +37,19 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp) {
     }
 }
 
-/// It takes a look at all Pods.
+pub fn belongs_to_team(snapshot: &Snapshot, namespace: &str) -> bool {
+    let namespace = snapshot.find("namespaces", "", namespace);
+    namespace.is_some_and(|it| it.field(&["metadata", "labels", barque_teams::review::LABEL]).is_some())
+}
+
+/// It takes a look at all Pods. A team can cause this, so its Pods are among the applications.
 pub fn of_stranded_pods(snapshot: &Snapshot, now: Timestamp) -> Option<Finding> {
-    let (nodes, pods): (Vec<String>, Vec<Vec<String>>) = stranded(snapshot, now).into_iter().unzip();
+    let mut all = stranded(snapshot, now);
+    all.retain(|_, pods| {
+        pods.retain(|pod| !belongs_to_team(snapshot, pod.split('/').next().unwrap_or_default()));
+        !pods.is_empty()
+    });
+    let (nodes, pods): (Vec<String>, Vec<Vec<String>>) = all.into_iter().unzip();
     (!nodes.is_empty()).then(|| {
         let problem = format!(
             "Pods cannot start on {}, for lack of an image or a sandbox: {}",

@@ -90,8 +90,7 @@ fn position(health: &Health, kind: &Kind) -> Option<usize> {
 }
 
 fn may_open_finding(snapshot: &Snapshot, workload: &Workload<'_>) -> bool {
-    let namespace = snapshot.find("namespaces", "", &workload.record.key().object.namespace);
-    namespace.is_none_or(|it| it.field(&["metadata", "labels", barque_teams::review::LABEL]).is_none())
+    !super::placement::belongs_to_team(snapshot, &workload.record.key().object.namespace)
         && workload.record.field(&["spec", "paused"]).and_then(|it| it.as_bool()) != Some(true)
 }
 
