@@ -9,7 +9,7 @@ export KUBECONFIG=$dir/kubeconfig PATH=$BARQUE_CLIENTS:$PATH
 image=barque-bench/busybox:1
 
 on() { "$barque" dev exec "$1" -- "${@:2}"; }
-address() { kubectl get node "n$1" -o 'jsonpath={.status.addresses[?(@.type=="InternalIP")].address}'; }
+address() { kubectl get node "node-$1" -o 'jsonpath={.status.addresses[?(@.type=="InternalIP")].address}'; }
 drop() { on "$1" nft "add table inet bench; add chain inet bench in { type filter hook input priority -5; }; add rule inet bench in $2 drop"; }
 accept() { on "$1" nft delete table inet bench; }
 
@@ -69,10 +69,10 @@ measure "the quorum is lost" "has no quorum" "$barque dev power-off h1; $barque 
 measure "two followers lose their link" "the link between" "$barque cluster transfer-leader m1; drop h2 'ip saddr $(address 3)'" "accept h2"
 measure "a follower's link flaps" "m3" "flap &" "touch $dir/steady"
 docker=$(on h2 cat /run/docker.pid)
-measure "Docker hangs" "n2" "on h2 kill -STOP $docker" "on h2 kill -CONT $docker"
-port=$(kubectl get node n4 -o 'jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}')
+measure "Docker hangs" "node-2" "on h2 kill -STOP $docker" "on h2 kill -CONT $docker"
+port=$(kubectl get node node-4 -o 'jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}')
 measure "a firewall drops an agent's port" "port $port" "drop h4 'tcp dport $port'" "accept h4"
 measure "a webhook blocks Pods" "dead.example.com" dead_webhook "kubectl delete validatingwebhookconfiguration dead"
-taint="kubectl taint node n4 node.kubernetes.io/out-of-service"
+taint="kubectl taint node node-4 node.kubernetes.io/out-of-service"
 measure "a taint is forgotten" "out-of-service" "$taint=x:NoExecute" "$taint-"
 measure "a container crashes" "exit code 1" "kubectl create deployment crash --image $image -- /bin/busybox false" "kubectl delete deployment crash"
