@@ -58,7 +58,7 @@ flap() {
 kubectl create deployment web --image $image --replicas 3 -- /bin/busybox sleep 365d >&2
 server=$(address 4)
 # It ends with its host.
-on h4 /usr/bin/python3 "$(dirname "$0")/../tests/tools/smtp_server.py" --host "$server" --port 25 >"$mails" &
+on h4 /usr/bin/python3 "$(dirname "$0")/../tests/tools/smtp_server.py" --host "$server" --port 25 >"$mails" 2>&1 &
 echo "receivers: [{name: mail, applications: true, email: {server: '$server:25', tls: none, from: a@example.com, to: [b@example.com]}}]" >"$dir/receivers.yaml"
 "$barque" cluster config set notifications.receiversFile="$dir/receivers.yaml" >&2
 

@@ -22,7 +22,7 @@ const countBadge = (findings) => badge(`${findings.length} found`, tone(worstFir
 function findingList(findings, limit, checkedAt) {
   return [
     worstFirst(findings).slice(0, limit).map(({ severity, problem, since, impact, remedy }) => h("div", { class: "finding" },
-      h("div", null, severityBadge({ severity }), " ", problem, " ",
+      h("div", null, severityBadge({ severity }), " ", problem, since && " \u00b7 ",
         since && h("time", { class: "faint", title: `since ${dateTime(since)}` }, `for ${elapsed(checkedAt - Date.parse(since))}`)),
       impact && h("div", null, `Impact: ${impact}`),
       remedy && h("div", { class: "faint" }, `Fix: ${remedy}`))),

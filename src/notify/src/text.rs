@@ -64,7 +64,8 @@ fn body(message: &Message, max_bytes: usize, escape: fn(&str) -> String) -> Stri
             Some(end) => (format!("RESOLVED ({})", finding.severity), field("Until", &format_time(*end))),
         };
         let since = field("Since", finding.since.as_deref().unwrap_or_default());
-        let entry = format!("{}{}{since}{last}\n", field(&state, &finding.problem), field("Impact", &finding.impact));
+        let impact = field(if end.is_some() { "Impact was" } else { "Impact" }, &finding.impact);
+        let entry = format!("{}{impact}{since}{last}\n", field(&state, &finding.problem));
         if body.len() + entry.len() > max_bytes {
             body.push_str(&format!("... and {} more: see barque cluster timeline\n", changes.len() - index));
             break;

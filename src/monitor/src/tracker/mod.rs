@@ -113,7 +113,12 @@ impl Open {
             }
             return None;
         }
-        let delay = if !is_worse && incident.version > FLAPS { RESOLVE_FLAPPING_AFTER } else { SEND_AFTER };
+        let delay = match is_worse {
+            // A workload has had a delay of its own.
+            true if further == 0 && latest.impact != before.impact => Duration::ZERO,
+            false if incident.version > FLAPS => RESOLVE_FLAPPING_AFTER,
+            _ => SEND_AFTER,
+        };
         if incident.version > 0 && now.instant - *self.differs_since.get_or_insert(now.instant) < delay {
             return None;
         }
@@ -267,6 +272,8 @@ impl Tracker {
             let (finding, key) = (incident.finding.clone(), incident.finding.key());
             let end = incident.ended.and_then(|second| Timestamp::from_second(second).ok());
             match (end, incident.is_known_to(receiver)) {
+                // It is about to be resolved.
+                (None, false) if self.open.get(&key).is_some_and(|it| it.missing_since.is_some()) => {}
                 (None, false) => message.opened.push(finding),
                 (None, true) => message.ongoing.push(finding),
                 (Some(end), false) if message.opened.iter().all(|it| it.key() != key) => {
@@ -280,7 +287,8 @@ impl Tracker {
 
     /// The receiver has taken its [`Tracker::message`].
     pub fn mark_sent(&mut self, receiver: &str, wants: impl Fn(Severity, bool) -> bool) {
-        let all = self.open.values_mut().map(|it| &mut it.incident).chain(self.closed.values_mut());
+        let present = self.open.values_mut().filter(|it| it.missing_since.is_none());
+        let all = present.map(|it| &mut it.incident).chain(self.closed.values_mut());
         for incident in all.filter(|it| it.concerns(receiver, &wants)) {
             incident.sent.insert(receiver.to_owned(), incident.version);
         }

@@ -130,6 +130,23 @@ fn a_receiver_that_was_down_hears_what_it_missed() {
 }
 
 #[test]
+fn what_is_gone_is_not_sent_as_open() {
+    let mut run = Run::new();
+    run.is_receiver_down = true;
+    run.silent(30, &[down("m1")]);
+    run.is_receiver_down = false;
+    assert_eq!(run.during(30, &[]), ["45 -m1"]);
+}
+
+#[test]
+fn a_workload_that_is_down_is_sent_at_once() {
+    let (mut run, mut worse) = (Run::new(), unready(&["a"]).coded("NodeNotReady", Severity::Critical));
+    run.during(30, &[unready(&["a"])]);
+    worse.impact = "db".to_owned();
+    assert_eq!(run.during(30, &[worse]), ["30 +a"]);
+}
+
+#[test]
 fn only_what_outlasts_a_mute_is_sent() {
     let mut run = Run::new();
     run.is_muted = true;

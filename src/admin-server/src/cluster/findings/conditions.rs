@@ -16,14 +16,16 @@ pub const NO_NETWORK: &str = "NodeNetworkUnavailable";
 const MAX_QUOTED_CHARS: usize = 300;
 const REPAIR: &str =
     "free or repair the disk, or restart Docker; see docs/operate/node-failure.md#repair-an-unfit-node";
+const FREE_DISK: &str = "free space in the agent's data directory (nodefs) or Docker's (imagefs). After evictions, \
+                         the node takes Pods again only 5 minutes later; see docs/operate/node-resources.md";
 const RELIEVE: &str = "free some, or limit the Pods that use most; see docs/operate/node-resources.md";
 const DOCTOR: &str = "run `barque doctor` there, and read the agent's log";
 
 /// Type, code, severity, effect and remedy. A disk keeps its code when eviction begins.
 const KNOWN: [(&str, &str, Severity, &str, &str); 7] = [
     (UNFIT, NODE_UNFIT, Critical, "cannot run Pods", REPAIR),
-    ("DiskPressure", "NodeDiskLow", Critical, "cannot run Pods: its disk is nearly full", REPAIR),
-    (DISK_LOW, "NodeDiskLow", Warning, "will evict Pods if its disk fills further", RELIEVE),
+    ("DiskPressure", "NodeDiskLow", Critical, "cannot run Pods: its disk is nearly full", FREE_DISK),
+    (DISK_LOW, "NodeDiskLow", Warning, "will evict Pods if its disk fills further", FREE_DISK),
     ("MemoryPressure", "NodeMemoryPressure", Warning, "may evict Pods for lack of memory", RELIEVE),
     ("PIDPressure", "NodePidPressure", Warning, "may evict Pods for lack of process ids", RELIEVE),
     (DNS_UNAVAILABLE, "NodeDnsDown", Critical, "cannot serve DNS to Pods: the DNS process keeps failing", DOCTOR),
@@ -54,7 +56,7 @@ pub struct Fault {
 
 /// The start of a text that a node or a user wrote.
 pub fn quote(text: &str) -> String {
-    text.chars().take(MAX_QUOTED_CHARS).collect()
+    text.replace(char::is_control, " ").chars().take(MAX_QUOTED_CHARS).collect()
 }
 
 fn all(node: &Node) -> impl Iterator<Item = &NodeCondition> {
@@ -122,7 +124,7 @@ pub fn faults(node: &Node) -> Vec<Fault> {
         subject: taint.key.clone(),
         severity: Warning,
         effect: format!("cannot run Pods: ready, but still tainted {}", taint.key),
-        remedy: format!("run `kubectl taint node NAME {}-`", taint.key),
+        remedy: format!("run `kubectl taint node {} {}-`", node.metadata.name.as_deref().unwrap_or("NAME"), taint.key),
         since: taint.time_added.as_ref().and_then(|added| changed_at(node, "Ready").max(Some(added.0))),
         repels_pods: true,
     }));

@@ -13,6 +13,12 @@ pub fn of_controller(line: &str, code: &str) -> Finding {
     finding.coded(code, Severity::Warning).about(subject)
 }
 
+/// The line begins with the master's name.
+pub fn of_backup(line: &str, area: Area) -> Finding {
+    let finding = Finding::new(area, line, "remove the cause, and run `barque cluster backup now`");
+    finding.coded("BackupFailing", Severity::Warning).shared_by(line.split(' ').next())
+}
+
 pub fn of_network(line: &str, is_rolling: bool) -> Finding {
     let is_switching =
         line.contains("still switching to encryption") || (is_rolling && line.contains("do not encrypt"));

@@ -69,10 +69,6 @@ impl ClusterPaths {
         let exceeded = self.store.storage_usage().filter(|usage| usage.used_bytes >= usage.quota_bytes);
         let exceeded = Vec::from_iter(exceeded.map(|it| StoreError::quota_message(it.used_bytes, it.quota_bytes)));
         add(Area::Storage, "DatastoreQuotaExceeded", Critical, "see docs/operate/datastore-quota.md", exceeded);
-        let retry = "remove the cause, and run `barque cluster backup now`";
-        for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
-            add(area, "BackupFailing", Warning, retry, failures::problems(&snapshot, &self.store.members(), step));
-        }
         let doctor = "run `barque doctor` on both machines";
         add(Area::Network, "MasterNodeLinkDown", Warning, doctor, links::problems(broken_links));
         let unique = "see docs/operate/unique-pods.md";
@@ -81,6 +77,10 @@ impl ClusterPaths {
         let remedy = "see `barque cluster operations`, and docs/operate/cluster-settings.md";
         add(Area::Settings, "SettingsDiffer", unless_rolling, remedy, settings);
         add(Area::Masters, "DuplicateMaster", Critical, unique, duplicates::problems(&self.store));
+        for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
+            let failing = failures::problems(&snapshot, &self.store.members(), step);
+            health.findings.extend(failing.iter().map(|line| lines::of_backup(line, area)));
+        }
         let failing = barque_runtime::loops::problems(&snapshot, term);
         health.findings.extend(failing.iter().map(|line| lines::of_controller(line, "ControllerFailing")));
         let unwatched = barque_releases::problem(&snapshot, status.term);
@@ -118,6 +118,11 @@ impl ClusterPaths {
         for (name, finding) in refused {
             health.findings.retain(|it| it.problem != members::silence(&name));
             health.findings.push(finding);
+        }
+        // Without a quorum, a dead node stays ready.
+        if status.reachable < status.needed {
+            health.findings.retain(|it| it.code != "AgentUnreachable");
+            health.summary.entry(Area::Nodes).or_default().push_str("; this is from before the quorum was lost");
         }
         health.findings.extend(members::of_versions(status));
         match network {

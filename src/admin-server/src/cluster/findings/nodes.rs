@@ -150,6 +150,11 @@ mod tests {
     }
 
     #[test]
+    fn a_conditions_type_stays_text() {
+        assert!(of_nodes(&cluster(&[("a", "True", "Odd\u{1b}[2J\n!=True")])).0.ends_with("Odd [2J !"));
+    }
+
+    #[test]
     fn a_filling_disk_is_one_finding_that_becomes_critical() {
         for (stage, severity) in
             [("DiskLow=True", Severity::Warning), ("DiskLow=True DiskPressure=True", Severity::Critical)]

@@ -27,6 +27,8 @@ const MAX_EVENTS: usize = 1024;
 const EVENT_LIFETIME: Duration = Duration::from_mins(10);
 /// After a run of this length, the agent forgets earlier crashes.
 const LONG_RUN: Duration = Duration::from_mins(10);
+/// Docker gives it to the containers that it finds dead when it starts.
+const LOST_EXIT_CODE: i64 = 255;
 
 pub struct Diagnosis<'a> {
     snapshot: &'a Snapshot,
@@ -58,7 +60,10 @@ impl<'a> Diagnosis<'a> {
         if is_unexplained {
             causes.push(unexplained(workload));
         }
-        causes.into_iter().filter(|it| has_lasted(self.now, it.since, it.grace)).min_by(|a, b| a.kind.cmp(&b.kind))
+        causes.retain(|it| has_lasted(self.now, it.since, it.grace));
+        // If a Pod fails on a working node, no repair of another node brings the workload back.
+        let is_own = |it: &Cause| matches!(it.kind, Kind::OutOfMemory | Kind::Crash | Kind::Image | Kind::Config);
+        causes.into_iter().min_by_key(|it| (!(workload.is_down() && is_own(it)), it.kind.clone()))
     }
 
     /// The fault of the Pod's node, and when the node's readiness last changed.
@@ -204,7 +209,9 @@ fn crash_loop(container: &Value, now: Timestamp) -> Option<Cause> {
     let end = container.at("state").given("terminated").or_else(|| container.at("lastState").given("terminated"))?;
     let (started, finished) = (time(end, "startedAt")?, time(end, "finishedAt")?);
     let is_recent_and_short = !has_lasted(now, Some(finished), LONG_RUN) && clock::since(finished, started) < LONG_RUN;
-    (is_recent_and_short && container.int("restartCount")? >= i64::from(LOOP_RESTARTS)).then(|| exited(container, end))
+    let is_reboot = end.int("exitCode") == Some(LOST_EXIT_CODE);
+    (is_recent_and_short && !is_reboot && container.int("restartCount")? >= i64::from(LOOP_RESTARTS))
+        .then(|| exited(container, end))
 }
 
 fn describe_wait(container: &Value) -> Option<String> {

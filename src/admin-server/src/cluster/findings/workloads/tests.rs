@@ -129,9 +129,23 @@ fn a_crash_loop_outlasts_a_moment_of_readiness() {
     let end = json!({"exitCode": 137, "reason": "OOMKilled", "startedAt": START, "finishedAt": START});
     pod["status"]["containerStatuses"][0]["lastState"] = json!({"terminated": end});
     pod["status"]["containerStatuses"][0]["restartCount"] = json!(2);
-    cluster.app("shop/web", pod);
+    cluster.app("shop/web", pod.clone());
     assert!(cluster.check(1, "|OutOfMemory").applications[0].problem.contains("exit code 137 (OOMKilled)"));
     cluster.check(60, "|");
+    pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["exitCode"] = json!(255);
+    cluster.app("shop/web", pod);
+    cluster.check(1, "|");
+}
+
+#[test]
+fn a_dead_node_hides_no_fault_of_the_workload() {
+    let (mut cluster, mut second) = (Cluster::new(), unscheduled("1", ""));
+    cluster.node("b", json!({}), "Ready", "Unknown");
+    cluster.app("shop/web", waiting("ErrImagePull"));
+    let first = cluster.0.find("pods", "shop", "web-1-x").unwrap();
+    second["metadata"] = json!({"ownerReferences": first.field(&["metadata", "ownerReferences"])});
+    cluster.put("pods", "shop/web-1-y", second);
+    cluster.check(30, "NodeNotReady|ImageUnavailable");
 }
 
 #[test]
