@@ -258,6 +258,8 @@ async fn the_console_shows_the_cluster_live() {
     browser.await_text("main", &["web-"]).await;
     assert!(!browser.text("main").await.unwrap().contains("talker"));
     let pods = format!("/api/v1/namespaces/{namespace}/pods");
+    // This also imports the image.
+    let runs_pods = barque_prerequisites::check(barque_tests::docker::available().await, "Docker, for Pod logs");
     let _ = client.post(&pods, &talker()).await.unwrap().expect(201);
     browser.await_text("main", &["talker"]).await;
     eventually("the Pod runs", || async {
@@ -267,7 +269,6 @@ async fn the_console_shows_the_cluster_live() {
     .await;
     press(&browser, &format!("a[href='#/pods/{namespace}/talker']")).await;
     browser.await_text("main", &["Running", "Scheduled", "Delete"]).await;
-    let runs_pods = barque_prerequisites::check(barque_tests::docker::available().await, "Docker, for Pod logs");
     if runs_pods {
         browser.await_text("#log", &["ahoy number 2"]).await;
     }

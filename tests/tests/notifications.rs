@@ -80,6 +80,11 @@ async fn a_dead_master_and_a_lost_quorum_are_sent_once_and_the_outage_has_its_le
     cluster.kill(&second).await;
     let lost = Instant::now();
     receiver.hears(&format!("firing QuorumLost {};", survivor.name)).await;
+    let marker = cluster.dir().join(&survivor.name).join("no-quorum.json");
+    eventually("the survivor has noted whom it told", || async {
+        std::fs::read_to_string(&marker).ok().filter(|text| text.contains("pager")).ok_or("not yet")
+    })
+    .await;
     // No process sees the whole outage.
     cluster.kill(&survivor).await;
     let shortest = lost.elapsed().as_secs();

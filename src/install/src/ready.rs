@@ -45,7 +45,7 @@ pub async fn wait(unit: &Unit, timeout: Duration, check: impl AsyncFn() -> Resul
 /// A master serves, and votes if it is a voter. Without a client, as on a witness, only its port is checked.
 pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(), String> {
     listens(config.cluster.listen).await?;
-    let Some(admin) = admin else { return Ok(()) };
+    let Some(admin) = admin.filter(|_| config.role() != MemberRole::Witness) else { return Ok(()) };
     let address = config.cluster.advertise.as_deref().unwrap_or_default();
     let hint = |reason: String| format!("{reason}; the other masters must reach {address}");
     api::get(admin, "/readyz").await.map_err(hint)?;
