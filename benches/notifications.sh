@@ -6,7 +6,7 @@
 set -euo pipefail
 barque=$1 dir=$2 only=${3:-} mails=$2/mails
 export KUBECONFIG=$dir/kubeconfig PATH=$BARQUE_CLIENTS:$PATH
-image=barque-bench/busybox:1
+image='barque-bench/busybox:1'
 
 on() { "$barque" dev exec "$1" -- "${@:2}"; }
 address() { kubectl get node "node-$1" -o 'jsonpath={.status.addresses[?(@.type=="InternalIP")].address}'; }
@@ -33,7 +33,10 @@ measure() {
   eval "$4" >&2
   ! await "$before" "RESOLVED [^\\]*$2" || resolved="$((SECONDS - start)) s"
   echo "| $1 | $opened | $resolved | $(($(wc -l <"$mails") - before)) |"
-  for _ in $(seq 60); do "$barque" cluster status --check >/dev/null 2>&1 && break || sleep 3; done
+  for _ in $(seq 60); do
+    ! "$barque" cluster status --check >/dev/null 2>&1 || break
+    sleep 3
+  done
 }
 
 dead_webhook() {
