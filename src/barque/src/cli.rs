@@ -1,5 +1,7 @@
 //! The command line.
 
+use std::ffi::OsString;
+
 use barque_devtools::dev::args::DevArgs;
 use clap::{Parser, Subcommand};
 
@@ -23,7 +25,9 @@ use crate::cmd::release::history::ReleaseHistoryArgs;
 use crate::cmd::release::logs::LogsArgs;
 use crate::cmd::release::ps::PsArgs;
 use crate::cmd::release::remove::RemoveArgs;
+use crate::cmd::release::restart::RestartArgs;
 use crate::cmd::release::rollback::ReleaseRollbackArgs;
+use crate::cmd::release::run::RunArgs;
 use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::server::ServerArgs;
@@ -41,6 +45,25 @@ pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl Cli {
+    /// Parses a command line. Compose's `exec SERVICE COMMAND` gets the `--` that it lacks: no single grammar
+    /// tells `exec web sh -c ls` from `exec shop web -c main -- ls`.
+    pub fn read(words: impl IntoIterator<Item: Into<OsString>>) -> Result<Self, clap::Error> {
+        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        Self::try_parse_from(&words).or_else(|error| {
+            let mut starts = (3..words.len())
+                .take_while(|at| words[1] == "exec" && words[*at] != "--")
+                .filter(|at| !words[*at].as_encoded_bytes().starts_with(b"-"));
+            let with_dashes = |at: usize| {
+                let mut words = words.clone();
+                words.insert(at, "--".into());
+                Self::try_parse_from(words).ok()
+            };
+            starts.find_map(with_dashes).ok_or(error)
+        })
+    }
 }
 
 /// The command to run.
@@ -92,6 +115,10 @@ pub enum Command {
     Logs(LogsArgs),
     /// Run a command in a workload of a release, and exit with its code.
     Exec(ExecArgs),
+    /// Run a command in a new, one-off container of a service, and exit with its code.
+    Run(Box<RunArgs>),
+    /// Restart services as a rollout, and wait until they are healthy.
+    Restart(RestartArgs),
     /// Delete the objects of a release, except those that hold data.
     Remove(RemoveArgs),
     /// Explain and replay scheduling decisions, and rebalance Pods.
@@ -124,6 +151,24 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_words_after_a_service_belong_to_its_command() {
+        let read = |line: &str| Cli::read(format!("barque {line}").split(' ')).map(|cli| format!("{cli:?}"));
+        for (line, meaning) in [
+            ("exec -it web sh", "exec -i -t web -- sh"),
+            ("exec -n team web sh -c ls", "exec -n team web -- sh -c ls"),
+            ("exec web -c main df -h", "exec -c main web -- df -h"),
+            ("exec web npm test -- -s", "exec web -- npm test -- -s"),
+            ("exec shop web -c main -i -- ls", "exec -c main -i shop web -- ls"),
+            ("run --rm -e A=1 web sh -e -c ls", "run --rm -e A=1 web -- sh -e -c ls"),
+        ] {
+            assert_eq!(read(line).unwrap(), read(meaning).unwrap());
+        }
+        for line in ["exec web", "exec --typo web sh", "remove", "rollback", "apply -f", "apply -R"] {
+            assert!(read(line).is_err(), "{line}");
+        }
     }
 
     /// Commands in a document: those of its examples, and those that its sentences
@@ -173,7 +218,7 @@ mod tests {
             for (command, is_whole) in whole.chain(named.iter().map(|command| (command, false))) {
                 // Comments go on in the next line.
                 let words = command.split_whitespace().filter(|word| *word != "#");
-                let kind = Cli::try_parse_from(words).map_err(|error| error.kind());
+                let kind = Cli::read(words).map_err(|error| error.kind());
                 let is_right = match kind {
                     Ok(_) | Err(DisplayHelp | DisplayVersion) => true,
                     Err(UnknownArgument | InvalidSubcommand | ArgumentConflict) => false,

@@ -11,8 +11,9 @@ use std::process::ExitCode;
 use barque_devtools::dev;
 use barque_pki::tls;
 use barque_process::journal::{self, Priority};
+use barque_process::shutdown::run_to_end;
 use barque_process::{errors, inherited, outln, stdout};
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 
 use crate::cli::{Cli, Command};
 use crate::cmd::{
@@ -24,7 +25,7 @@ use crate::cmd::{
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
     // As with diff(1), 1 means that there are differences.
     let failure = if matches!(cli.command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
     let outcome = match run(cli) {
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<apply::diff::Differs>() => ExitCode::FAILURE,
         Err(error) => {
-            if let Some(release::exec::Exited(code)) = error.downcast_ref() {
+            if let Some(release::streams::Exited(code)) = error.downcast_ref() {
                 return ExitCode::from(*code);
             }
             journal::print(Priority::Error, &format!("barque: {}", errors::chain(&*error)));
@@ -83,7 +84,9 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Rollback(args) => Ok(runtime()?.block_on(release::rollback::run(args))?),
         Command::Ps(args) => Ok(runtime()?.block_on(release::ps::run(args))?),
         Command::Logs(args) => Ok(runtime()?.block_on(release::logs::run(args))?),
-        Command::Exec(args) => runtime()?.block_on(release::exec::run(args)),
+        Command::Exec(args) => run_to_end(runtime()?, release::exec::run(args)),
+        Command::Run(args) => run_to_end(runtime()?, release::run::run(*args)),
+        Command::Restart(args) => Ok(runtime()?.block_on(release::restart::run(args))?),
         Command::Remove(args) => Ok(runtime()?.block_on(release::remove::run(args))?),
         Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
         Command::Drill(args) => runtime()?.block_on(drill::run(args)),

@@ -12,7 +12,7 @@ mod objects;
 mod stored;
 mod targets;
 
-use targets::{api, cel, http, peers, store};
+use targets::{api, cel, compose, http, peers, store};
 
 /// A target: its name, which is that of its corpus, and what it does.
 pub type Target = (&'static str, fn(&[u8]));
@@ -25,6 +25,7 @@ pub const TARGETS: &[Target] = &[
     ("audit_policy", http::audit_policy),
     ("backup", store::backup),
     ("cel", cel::expression),
+    ("compose", compose::project),
     ("continue_token", http::continue_token),
     ("crd", api::definition),
     ("delete_options", http::delete_options),

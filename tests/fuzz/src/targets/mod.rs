@@ -2,6 +2,7 @@
 
 pub mod api;
 pub mod cel;
+pub mod compose;
 pub mod http;
 pub mod peers;
 pub mod store;

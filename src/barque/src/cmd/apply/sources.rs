@@ -1,7 +1,6 @@
 //! Reads the files of `barque apply`: manifests as they are, Compose files converted.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use barque_admin::remote::Remote;
@@ -15,8 +14,9 @@ use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
 
 use super::error::{ApplyError, unreadable};
-use super::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_bounded};
 use super::project::{ComposeArgs, Project};
+use crate::cmd::current_project::{ComposeFiles, environment};
+use crate::cmd::files::{MAX_FILE_BYTES, files_in, label, read_text};
 
 const MAX_NAME_CHARS: usize = 63;
 const TTL: &str = "ttlSecondsAfterFinished";
@@ -24,11 +24,11 @@ const TTL: &str = "ttlSecondsAfterFinished";
 /// Which objects.
 #[derive(Debug, Args)]
 pub struct SourceArgs {
-    /// Manifests, Compose files or directories; - for standard input.
-    #[arg(long, short, visible_alias = "file", required = true, num_args = 1.., value_name = "FILE")]
+    /// Manifests, Compose files or directories; - for standard input [default: the current directory's Compose project].
+    #[arg(long, short, visible_alias = "file", num_args = 1.., value_name = "FILE")]
     filename: Vec<PathBuf>,
     /// Also read subdirectories.
-    #[arg(long, short = 'R')]
+    #[arg(long, short = 'R', requires = "filename")]
     recursive: bool,
     /// Namespace of the objects [default: the Compose project's name, or the context's namespace].
     #[arg(long, short, value_parser = NonEmptyStringValueParser::new())]
@@ -129,7 +129,7 @@ pub struct Sources {
 
 impl Sources {
     pub fn read(args: &SourceArgs) -> Result<Self, ApplyError> {
-        let (mut manifests, compose) = read_files(args)?;
+        let (mut manifests, compose) = if args.filename.is_empty() { find_project(args) } else { read_files(args) }?;
         manifests = manifests.without_other_hooks();
         let project = Project::convert(&args.compose, args.namespace.clone(), &compose)?;
         if manifests.objects.is_empty() && project.is_none() {
@@ -195,20 +195,23 @@ fn release_name(path: &Path) -> String {
     if name.is_empty() { "default".to_owned() } else { name.trim_end_matches('-').to_owned() }
 }
 
+fn find_project(args: &SourceArgs) -> Result<(Manifests, ComposeFiles), ApplyError> {
+    let found = ComposeFiles::find(&args.compose.env_file)?;
+    if found.files.is_empty() {
+        return Err(ApplyError::NoProject);
+    }
+    errln!("Using {}.", found.files.iter().map(|(path, _)| label(path)).collect::<Vec<_>>().join(", "));
+    Ok((Manifests::default(), found))
+}
+
 /// The objects of the manifests, and the text of each Compose file.
-fn read_files(args: &SourceArgs) -> Result<(Manifests, Vec<(PathBuf, String)>), ApplyError> {
+fn read_files(args: &SourceArgs) -> Result<(Manifests, ComposeFiles), ApplyError> {
     let (mut manifests, mut compose) = (Manifests::default(), Vec::new());
     for given in &args.filename {
         let paths = if given.is_dir() { files_in(given, args.recursive) } else { Ok(vec![given.clone()]) };
         let before = compose.len();
         for path in paths.map_err(|error| unreadable(given, error))? {
-            let bytes = if path == Path::new(STDIN) {
-                read_bounded(io::stdin())
-            } else {
-                std::fs::File::open(&path).and_then(read_bounded)
-            };
-            let bytes = bytes.map_err(|error| unreadable(&path, error))?;
-            let text = barque_input::text::decode(&bytes).map_err(|error| unreadable(&path, error))?;
+            let text = read_text(&path).map_err(|error| unreadable(&path, error))?;
             let limits = Limits { max_bytes: MAX_FILE_BYTES, ..Limits::default() };
             let documents = decode_yaml_documents(text.as_bytes(), limits).map_err(|error| {
                 // It comes with text copied from a web page, and no editor shows it.
@@ -239,7 +242,7 @@ fn read_files(args: &SourceArgs) -> Result<(Manifests, Vec<(PathBuf, String)>), 
             return Err(unreadable(given, "it has several Compose files; name them with -f, the base file first"));
         }
     }
-    Ok((manifests, compose))
+    Ok((manifests, ComposeFiles { files: compose, environment: environment() }))
 }
 
 #[cfg(test)]

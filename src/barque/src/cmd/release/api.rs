@@ -1,14 +1,28 @@
-//! The requests to `/barque/v1/releases`.
+//! The requests and argument types that the commands share.
 
-use barque_admin::call::Reply;
-use barque_admin::remote::Remote;
+use barque_admin::call::{CallError, Options, Reply};
+use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{Applied, ListReleases, ListRevisions, RevisionId, Revisions, RollBack};
+use barque_api::cron::go_duration;
 use barque_api::names;
+use reqwest::Method;
+use serde_json::Value;
 
 use super::error::ReleaseError;
 
 /// How masters begin a message if the leader is of an earlier version, or has the controller switched off.
 pub const UNWATCHED: &str = "the leader does not watch releases";
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+/// Of one update, which competes with the controllers' writes.
+const MAX_CONFLICTS: usize = 20;
+
+/// Accepts a duration.
+pub fn seconds(text: &str) -> Result<u64, &'static str> {
+    go_duration(text)
+        .filter(|nanos| nanos % NANOS_PER_SECOND == 0)
+        .and_then(|nanos| u64::try_from(nanos / NANOS_PER_SECOND).ok())
+        .ok_or("expected whole seconds with a unit, such as 90s or 5m")
+}
 
 /// Accepts the name of a release or a namespace.
 pub fn dns_label(text: &str) -> Result<String, &'static str> {
@@ -44,5 +58,19 @@ pub async fn rollback(remote: &Remote, newest: &RevisionId, to: u64, dry_run: bo
     match remote.call(request).await {
         Err(error) if error.is_outcome_unknown() && !dry_run => Err(ReleaseError::UnknownOutcome),
         other => Ok(other?.body),
+    }
+}
+
+/// Changes an object as a field manager. `edit` must be idempotent.
+pub async fn update(remote: &Remote, path: &str, manager: &str, edit: impl Fn(&mut Value)) -> Result<(), RemoteError> {
+    let (target, mut conflicts) = (format!("{path}?fieldManager={manager}"), 0);
+    loop {
+        let mut object = remote.json(Method::GET, path, None).await?;
+        edit(&mut object);
+        match remote.json_with(Method::PUT, &target, Some(&object), Options::DEFAULT.repeatable()).await {
+            Ok(_) => return Ok(()),
+            Err(CallError::Refused { code: 409, .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
+            Err(error) => return Err(error.into()),
+        }
     }
 }

@@ -9,6 +9,10 @@ pub enum ReleaseError {
     Remote(#[from] RemoteError),
     #[error(transparent)]
     Call(#[from] CallError),
+    #[error(transparent)]
+    Compose(#[from] barque_compose::Error),
+    #[error("there is no Compose file in this directory or above it; name the release, as --help shows")]
+    NoProject,
     #[error("this cluster records no releases; upgrade all of its masters")]
     Unsupported,
     #[error("namespace {namespace} has no release {name} that you may read; pass -n, or see `barque history`")]

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::error::ReleaseError;
-use super::objects::{Release, ReleaseArgs, list, pod_path, text};
+use super::objects::{Release, Scope, list, pod_path, text};
 
 /// How often new containers are looked for.
 const POLL: Duration = Duration::from_secs(1);
@@ -24,8 +24,10 @@ const MAX_LINE_BYTES: usize = 1 << 20;
 /// Arguments of `barque logs`.
 #[derive(Debug, Args)]
 pub struct LogsArgs {
+    /// A release, or else a service of the current directory's project [default: that project].
+    name: Option<String>,
     #[command(flatten)]
-    release: ReleaseArgs,
+    scope: Scope,
     /// Only these workloads or Compose services.
     #[arg(value_name = "WORKLOAD")]
     workloads: Vec<String>,
@@ -113,9 +115,9 @@ enum Progress {
     Paused(Option<Timestamp>, Option<String>),
 }
 
-async fn follow(args: &LogsArgs, mut pods: Vec<Value>, remote: &Remote, tail: &str) -> Result<(), ReleaseError> {
+async fn follow(args: &LogsArgs, mut pods: Vec<Value>, release: &Release, tail: &str) -> Result<(), ReleaseError> {
     let (mut known, mut streams) = (HashMap::<String, Progress>::new(), FuturesUnordered::new());
-    let mut tail = tail;
+    let (remote, mut tail) = (&release.remote, tail);
     while stdout::failure().is_none() {
         for log in pods.iter().flat_map(|pod| logs_of(pod, false)) {
             let (mut last, warned) = match known.insert(log.id.clone(), Progress::Taken) {
@@ -137,7 +139,7 @@ async fn follow(args: &LogsArgs, mut pods: Vec<Value>, remote: &Remote, tail: &s
         tail = "";
         let look = async {
             sleep(POLL).await;
-            let release = Release::open(&args.release).await?;
+            let release = release.reopen(&args.scope).await?;
             Ok::<_, ReleaseError>(release.pods(&release.workloads(&args.workloads).await?).await?)
         };
         tokio::pin!(look);
@@ -158,12 +160,21 @@ async fn follow(args: &LogsArgs, mut pods: Vec<Value>, remote: &Remote, tail: &s
 }
 
 /// Runs the command.
-pub async fn run(args: LogsArgs) -> Result<(), ReleaseError> {
-    let release = Release::open(&args.release).await?;
+pub async fn run(mut args: LogsArgs) -> Result<(), ReleaseError> {
+    let release = match Release::find(&args.scope, args.name.as_deref()).await {
+        Err(unknown @ ReleaseError::NoRelease { .. }) if args.name.is_some() => {
+            args.workloads.extend(args.name.take());
+            match Release::find(&args.scope, None).await {
+                Err(ReleaseError::NoProject) => return Err(unknown),
+                project => project?,
+            }
+        }
+        named => named?,
+    };
     let pods = release.pods(&release.workloads(&args.workloads).await?).await?;
     let tail = args.tail.map(|lines| format!("&tailLines={lines}")).unwrap_or_default();
     if args.follow {
-        return follow(&args, pods, &release.remote, &tail).await;
+        return follow(&args, pods, &release, &tail).await;
     }
     let (logs, mut unread): (Vec<Log>, usize) = (pods.iter().flat_map(|pod| logs_of(pod, args.previous)).collect(), 0);
     for log in &logs {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_admin::routes::releases::{GetRevision, Member, Revision};
+use barque_admin::routes::releases::{GetRevision, Member, Revision, Workload};
+use barque_api::manifest::describe;
 use barque_api::selector::LabelSelector;
 use clap::Args;
 use reqwest::Method;
@@ -11,6 +12,7 @@ use serde_json::{Map, Value};
 
 use super::api::{self, dns_label};
 use super::error::ReleaseError;
+use crate::cmd::current_project::ComposeFiles;
 
 const WORKLOADS: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "jobs.batch"];
 
@@ -20,6 +22,13 @@ pub struct ReleaseArgs {
     /// The release or Compose project.
     #[arg(value_parser = dns_label)]
     name: String,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+/// Where a release is.
+#[derive(Debug, Args)]
+pub struct Scope {
     /// Namespace of the release [default: the context's namespace, or NAME].
     #[arg(long, short, value_parser = dns_label)]
     namespace: Option<String>,
@@ -61,13 +70,46 @@ pub fn selects(workload: &Value, pod: &Value) -> bool {
 
 impl Release {
     pub async fn open(args: &ReleaseArgs) -> Result<Self, ReleaseError> {
-        let remote = Remote::open(&args.remote)?;
-        let history = api::history(&remote, args.namespace.as_deref(), Some(&args.name)).await?.body.items;
+        Self::find(&args.scope, Some(&args.name)).await
+    }
+
+    /// Without a name, the Compose project of the current directory.
+    pub async fn find(scope: &Scope, name: Option<&str>) -> Result<Self, ReleaseError> {
+        let namespace = scope.namespace.as_deref();
+        if let Some(name) = name {
+            return Self::read(scope, namespace, name).await;
+        }
+        let name = ComposeFiles::find(&[])?.name()?.ok_or(ReleaseError::NoProject)?;
+        // First where `barque apply` with the same flags puts it.
+        match Self::read(scope, namespace.or(Some(&name)), &name).await {
+            Err(ReleaseError::NoRelease { .. }) if namespace.is_none() => Self::read(scope, None, &name).await,
+            found => found,
+        }
+    }
+
+    /// The same release as it is now.
+    pub async fn reopen(&self, scope: &Scope) -> Result<Self, ReleaseError> {
+        Self::read(scope, Some(&self.head.id.namespace), &self.head.id.name).await
+    }
+
+    async fn read(scope: &Scope, namespace: Option<&str>, name: &str) -> Result<Self, ReleaseError> {
+        let remote = Remote::open(&scope.remote)?;
+        if dns_label(name).is_err() {
+            let namespace = namespace.unwrap_or(remote.namespace()).to_owned();
+            return Err(ReleaseError::NoRelease { namespace, name: name.to_owned() });
+        }
+        let history = api::history(&remote, namespace, Some(name)).await?.body.items;
         let id = history.last().ok_or(ReleaseError::NothingToUndo)?.id.clone();
         let mut head =
             remote.call(GetRevision { namespace: id.namespace, name: id.name, revision: id.revision }).await?.body;
         let members = head.objects.take().ok_or(ReleaseError::TooOld)?;
         Ok(Self { remote, head, members })
+    }
+
+    /// What the masters say of a workload; nothing if it is no longer in the files.
+    pub fn health(&self, workload: &Value) -> Option<&Workload> {
+        let name = describe(text(workload, "/apiVersion"), text(workload, "/kind"), text(workload, "/metadata/name"));
+        self.head.workloads.iter().find(|it| it.name == name)
     }
 
     /// Its objects of some resources. One that has been deleted is `Err`, with its name.

@@ -6,15 +6,17 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::error::ReleaseError;
-use super::objects::{Release, ReleaseArgs, list, selects, text, title};
+use super::objects::{Release, Scope, list, selects, text, title};
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::Output;
 
 /// Arguments of `barque ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
+    /// The release or Compose project [default: the current directory's].
+    name: Option<String>,
     #[command(flatten)]
-    release: ReleaseArgs,
+    scope: Scope,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "text")]
     output: Output,
@@ -27,7 +29,7 @@ fn joined(items: impl IntoIterator<Item = String>) -> String {
     if all.is_empty() { "-".to_owned() } else { all.join(",") }
 }
 
-fn workload(object: &Value, pods: &[Value], head: &[barque_admin::routes::releases::Workload]) -> Value {
+fn workload(object: &Value, pods: &[Value], release: &Release) -> Value {
     let count = |pointer: &str| object.pointer(pointer).and_then(Value::as_u64);
     let (ready, wanted) = match text(object, "/kind") {
         "DaemonSet" => (count("/status/numberReady"), count("/status/desiredNumberScheduled")),
@@ -37,12 +39,7 @@ fn workload(object: &Value, pods: &[Value], head: &[barque_admin::routes::releas
     let own = || pods.iter().filter(|pod| selects(object, pod));
     let restarts: u64 =
         own().flat_map(|pod| list(pod, "/status/containerStatuses")).filter_map(|it| it["restartCount"].as_u64()).sum();
-    let name = barque_api::manifest::describe(
-        text(object, "/apiVersion"),
-        text(object, "/kind"),
-        text(object, "/metadata/name"),
-    );
-    let state = match head.iter().find(|it| it.name == name) {
+    let state = match release.health(object) {
         Some(known) if known.state == "Deleted" => "replaced since this revision".to_owned(),
         Some(known) if known.message.is_empty() => known.state.to_lowercase(),
         Some(known) => known.message.clone(),
@@ -94,11 +91,11 @@ fn columns(rows: &[Value], fields: &[&str]) -> String {
 
 /// Runs the command.
 pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
-    let release = Release::open(&args.release).await?;
+    let release = Release::find(&args.scope, args.name.as_deref()).await?;
     let found = release.all_workloads().await?;
     let pods = release.pods(&found.iter().flatten().cloned().collect::<Vec<_>>()).await?;
     let row = |found: &Result<Value, String>| match found {
-        Ok(object) => workload(object, &pods, &release.head.workloads),
+        Ok(object) => workload(object, &pods, &release),
         Err(name) => json!({"name": name, "state": "deleted"}),
     };
     let workloads: Vec<Value> = found.iter().map(row).collect();

@@ -14,12 +14,19 @@ pub fn label(path: &Path) -> String {
     if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() }
 }
 
-pub fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
+fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if source.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_FILE_BYTES {
         return Err(io::Error::other(format!("larger than {} MiB", MAX_FILE_BYTES >> 20)));
     }
     Ok(bytes)
+}
+
+/// A file or standard input, in any encoding of Unicode.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let bytes =
+        if path == Path::new(STDIN) { read_bounded(io::stdin()) } else { read_bounded(std::fs::File::open(path)?) };
+    barque_input::text::decode(&bytes?).map_err(io::Error::other)
 }
 
 /// The YAML and JSON files of a directory, by name. Hidden entries and links to
@@ -44,6 +51,18 @@ pub fn files_in(directory: &Path, recursive: bool) -> io::Result<Vec<PathBuf>> {
 pub struct ProjectDirectory(pub PathBuf);
 
 impl ProjectDirectory {
+    /// That of the project's first file.
+    pub fn of(file: &Path) -> io::Result<Self> {
+        let mut directory = std::path::absolute(file)?;
+        directory.pop();
+        // Links are not followed otherwise: `current -> releases/7` must keep its name.
+        Ok(Self(if directory.file_name().is_none() { directory.canonicalize()? } else { directory }))
+    }
+
+    pub fn name(&self) -> String {
+        self.0.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
     /// A path of the project as one of this machine.
     pub fn resolve(&self, path: &Path) -> PathBuf {
         match (path.strip_prefix("~"), std::env::home_dir()) {

@@ -1,0 +1,129 @@
+//! `barque restart`. The annotation that starts the rollout has a field manager of its own, so applies leave it alone.
+
+use std::time::Duration;
+
+use barque_admin::call::CallError;
+use barque_admin::remote::RemoteError;
+use barque_api::world::World;
+use barque_process::errors::chain;
+use barque_process::{errln, outln};
+use clap::Args;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::api::{seconds, update};
+use super::error::ReleaseError;
+use super::objects::{Release, Scope, text, title};
+
+/// Not kubectl's annotation, which exported manifests have, so that their next apply would conflict.
+const RESTARTED_AT: &str = "barque.dev/restarted-at";
+const POLL: Duration = Duration::from_millis(500);
+/// A container without a probe is ready until it crashes.
+const STABLE: Duration = Duration::from_secs(3);
+
+/// Arguments of `barque restart`.
+#[derive(Debug, Args)]
+pub struct RestartArgs {
+    /// The Compose services or workloads [default: all but Jobs].
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// The release [default: the current directory's project].
+    #[arg(long, value_name = "NAME")]
+    release: Option<String>,
+    /// How long they may take to become healthy.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = seconds)]
+    timeout: u64,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestartError {
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error("nothing was restarted: {workload} {why}")]
+    Refused { workload: String, why: &'static str },
+    #[error("the release has nothing to restart")]
+    Nothing,
+    #[error("{workload} failed after its restart: {message}")]
+    Failed { workload: String, message: String },
+    #[error("timed out; the restart goes on: see `barque ps`")]
+    TimedOut,
+}
+
+/// Why a new template would start no rollout, or none whose health the masters report.
+fn obstacle(release: &Release, workload: &Value) -> Option<&'static str> {
+    let spec = &workload["spec"];
+    let is_unknown = release.health(workload).is_none_or(|it| it.state == "Deleted");
+    let cases = [
+        (workload["kind"] == "Job", "is a Job, which `barque run` runs again"),
+        (spec["paused"] == true, "is paused"),
+        (spec["replicas"] == 0, "has no replicas"),
+        (spec["updateStrategy"]["type"] == "OnDelete", "has the strategy OnDelete"),
+        (is_unknown, "is not of the newest revision"),
+    ];
+    cases.into_iter().find_map(|(applies, why)| applies.then_some(why))
+}
+
+/// A line for each workload that is not healthy yet.
+fn pending(release: &Release, workloads: &[Value]) -> Result<Vec<String>, RestartError> {
+    let mut lines = Vec::new();
+    for object in workloads {
+        let workload = title(object);
+        match release.health(object).map(|it| (it.state.as_str(), it.message.clone())) {
+            Some(("Healthy", _)) => {}
+            Some(("Failed", message)) => return Err(RestartError::Failed { workload, message }),
+            Some(("Deleted", _)) | None => lines.push(format!("{workload}: not of the newest revision")),
+            Some((_, message)) => lines.push(format!("{workload}: {message}")),
+        }
+    }
+    Ok(lines)
+}
+
+/// Runs the command.
+pub async fn run(args: RestartArgs) -> Result<(), RestartError> {
+    let release = Release::find(&args.scope, args.release.as_deref()).await?;
+    let mut workloads = Vec::new();
+    for workload in release.workloads(&args.services).await? {
+        match obstacle(&release, &workload) {
+            None => workloads.push(workload),
+            Some(why) if args.services.is_empty() => errln!("Skipped: {} {why}.", title(&workload)),
+            Some(why) => return Err(RestartError::Refused { workload: title(&workload), why }),
+        }
+    }
+    if workloads.is_empty() {
+        return Err(RestartError::Nothing);
+    }
+    let now = World::system().now().to_string();
+    for workload in &workloads {
+        let [namespace, kind, name] = ["/metadata/namespace", "/kind", "/metadata/name"].map(|it| text(workload, it));
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/{}s/{name}", kind.to_lowercase());
+        let stamp = |it: &mut Value| it["spec"]["template"]["metadata"]["annotations"][RESTARTED_AT] = json!(now);
+        update(&release.remote, &path, "barque-restart", stamp).await?;
+        outln!("{} restarted", title(workload));
+    }
+    let (started, mut healthy_since, mut shown) = (Instant::now(), None::<Instant>, Vec::<String>::new());
+    while healthy_since.is_some() || started.elapsed().as_secs() < args.timeout {
+        let lines = match release.reopen(&args.scope).await {
+            Ok(release) => pending(&release, &workloads)?,
+            Err(
+                error @ (ReleaseError::NoRelease { .. } | ReleaseError::Call(CallError::Refused { code: 401, .. })),
+            ) => return Err(error.into()),
+            Err(error) => vec![format!("Warning: {}; retrying", chain(&error))],
+        };
+        if !lines.is_empty() {
+            healthy_since = None;
+        } else if healthy_since.get_or_insert_with(Instant::now).elapsed() >= STABLE {
+            errln!("The restarted workloads are healthy.");
+            return Ok(());
+        }
+        for line in lines.iter().filter(|line| !shown.contains(*line)) {
+            errln!("{line}");
+        }
+        shown = lines;
+        sleep(POLL).await;
+    }
+    Err(RestartError::TimedOut)
+}
