@@ -109,20 +109,11 @@ impl<C: BalancerSettings + ?Sized> Duty for LoadBalancers<C> {
         if !self.config.is_enabled() && self.config.load_balancers().enabled.is_none() {
             return context.token.revoked().await;
         }
-        let controller = Balancer {
-            options: self.clone(),
-            services: Index::new(SERVICES, |service| is_external(service).then(|| "".into()).into_iter().collect()),
-            slices: Index::new(SLICES, |slice| service_of(slice).map(|it| it.to_string().into()).into_iter().collect()),
-            host_ports: Index::new("pods", host_ports),
-            changed: AtomicU64::new(0),
-            has_requests: AtomicBool::new(false),
-            memory: Mutex::default(),
-        };
-        run_controller(Arc::new(controller), context).await;
+        run_controller(Arc::new(Balancer::new(self.clone())), context).await;
     }
 }
 
-struct Balancer<C: ?Sized> {
+pub struct Balancer<C: ?Sized> {
     options: LoadBalancers<C>,
     /// Those with external addresses, under the empty key.
     services: Index,
@@ -152,7 +143,13 @@ pub fn mentions(record: &Record, text: &str) -> bool {
     str::from_utf8(record.bytes()).is_ok_and(|json| json.contains(text))
 }
 
-fn is_external(service: &Record) -> bool {
+/// The order in which Services get what is free.
+pub fn oldest_first(mut services: Vec<Arc<Record>>) -> Vec<Arc<Record>> {
+    services.sort_by_cached_key(|it| it.object().text(&["metadata", "creationTimestamp"]).to_owned());
+    services
+}
+
+pub fn is_external(service: &Record) -> bool {
     mentions(service, "LoadBalancer") || mentions(service, "externalIPs")
 }
 
@@ -200,7 +197,19 @@ fn write(context: &ReconcileContext, service: &Record, placement: &Placement) ->
 }
 
 impl<C: BalancerSettings + ?Sized> Balancer<C> {
-    fn request(&self, picture: &Picture, record: &Record) -> Option<Request> {
+    pub fn new(options: LoadBalancers<C>) -> Self {
+        Self {
+            options,
+            services: Index::new(SERVICES, |service| is_external(service).then(|| "".into()).into_iter().collect()),
+            slices: Index::new(SLICES, |slice| service_of(slice).map(|it| it.to_string().into()).into_iter().collect()),
+            host_ports: Index::new("pods", host_ports),
+            changed: AtomicU64::new(0),
+            has_requests: AtomicBool::new(false),
+            memory: Mutex::default(),
+        }
+    }
+
+    pub fn request(&self, picture: &Picture, record: &Record) -> Option<Request> {
         if !self.options.config.is_enabled() || !status::is_ours(record.object()) || record.object().is_terminating() {
             return None;
         }
@@ -220,7 +229,7 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         Some(request)
     }
 
-    fn cluster(&self, picture: &Picture, services: &[Arc<Record>], requests: &[Request]) -> Cluster {
+    pub fn cluster(&self, picture: &Picture, services: &[Arc<Record>], requests: &[Request]) -> Cluster {
         let mut cluster = Cluster { revision: picture.revision().0, ..self.options.configured() };
         for record in services {
             let Ok(service) = record.typed::<Service>() else { continue };
@@ -260,8 +269,7 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
     }
 
     fn replan(&self, context: &ReconcileContext, memory: &mut Memory) -> Reconcile {
-        let mut services = self.services.lookup(&context.view, context, "");
-        services.sort_by_cached_key(|it| it.object().text(&["metadata", "creationTimestamp"]).to_owned());
+        let services = oldest_first(self.services.lookup(&context.view, context, ""));
         let (mut ours, mut requests, mut writes, mut events) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for service in &services {
             if let Some(request) = self.request(context, service) {

@@ -6,6 +6,7 @@
 
 mod controller;
 mod finalizer;
+mod forecast;
 mod model;
 mod node_addresses;
 mod plan;

@@ -177,10 +177,12 @@ pub type Warning = (&'static str, String);
 pub struct Decision {
     pub placement: Placement,
     pub warning: Option<Warning>,
+    /// The ports that it gets at no address, with their users.
+    pub taken: Vec<(Port, String)>,
 }
 
 impl Decision {
     pub fn pending(reason: &'static str, message: String) -> Self {
-        Self { placement: Placement::Pending, warning: Some((reason, message)) }
+        Self { placement: Placement::Pending, warning: Some((reason, message)), taken: Vec::new() }
     }
 }

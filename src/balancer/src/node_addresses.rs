@@ -34,7 +34,7 @@ impl<'a> Ports<'a> {
     }
 
     /// Who else uses a port on all nodes.
-    fn user(&self, request: &Request, port: Port) -> Option<String> {
+    pub fn user(&self, request: &Request, port: Port) -> Option<String> {
         let Cluster { nodes, node_ports, used_ports, .. } = self.cluster;
         if port.0 == Protocol::Tcp && nodes.iter().any(|node| node.agent_port == Some(port.1)) {
             return Some("the agents".to_owned());
@@ -55,25 +55,26 @@ impl<'a> Ports<'a> {
     pub fn decide(&mut self, request: &'a Request) -> Decision {
         let ports: Vec<_> = request.ports.iter().map(|port| (*port, self.user(request, *port).is_none())).collect();
         let free = || ports.iter().filter(|it| it.1).map(|it| it.0);
-        let mut clash = request.ports.iter().find_map(|port| Some(in_use(*port, &self.user(request, *port)?)));
+        let mut taken: Vec<_> = request.ports.iter().filter_map(|it| Some((*it, self.user(request, *it)?))).collect();
+        let mut clash = taken.first().map(|(port, user)| in_use(*port, user));
         // A Service in operation does not lose its ports over one that was added.
         if let Some(clash) = clash.as_ref().filter(|_| !free().any(|port| request.granted.contains(&port))) {
-            return Decision::pending(
-                PORT_IN_USE,
-                format!("{clash}; choose another port, or configure loadBalancers.pools"),
-            );
+            let message = format!("{clash}; choose another port, or configure loadBalancers.pools");
+            return Decision { taken, ..Decision::pending(PORT_IN_USE, message) };
         }
-        let mut addresses = self.addresses(request);
+        let (mut addresses, mut taken_locally) = (self.addresses(request), None);
         addresses.retain(|address| {
             let used = free().find_map(|port| Some((port, self.local_user(*address, port)?)));
             if let Some((port, user)) = used {
                 clash.get_or_insert_with(|| format!("{} at {address}", in_use(port, user)));
+                taken_locally.get_or_insert_with(|| (port, user.clone()));
             }
             used.is_none()
         });
         if addresses.is_empty() {
             let no_node = || Decision::pending("NoNodes", "No ready node has an address to serve it at".to_owned());
-            return clash.map_or_else(no_node, |clash| Decision::pending(PORT_IN_USE, clash));
+            taken.extend(taken_locally);
+            return clash.map_or_else(no_node, |clash| Decision { taken, ..Decision::pending(PORT_IN_USE, clash) });
         }
         if addresses.len() > MAX_ADDRESSES {
             // Not the lowest ones, which would all be in one zone.
@@ -82,7 +83,8 @@ impl<'a> Ports<'a> {
             addresses.sort();
         }
         self.owners.extend(free().map(|port| (port, request.name.as_str())));
-        Decision { placement: Placement::Nodes(addresses, ports), warning: clash.map(|clash| (PORT_IN_USE, clash)) }
+        let warning = clash.map(|clash| (PORT_IN_USE, clash));
+        Decision { placement: Placement::Nodes(addresses, ports), warning, taken }
     }
 
     fn addresses(&self, request: &Request) -> Vec<IpAddr> {

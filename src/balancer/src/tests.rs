@@ -8,6 +8,7 @@ use barque_network::records::Protocol::{Tcp, Udp};
 use barque_network::vip::Subnets;
 use serde_json::{Value, json};
 
+use crate::forecast::forecast;
 use crate::model::{Candidate, Cluster, Placement, Request};
 use crate::plan::plan;
 use crate::status;
@@ -202,4 +203,22 @@ fn a_status_is_read_back_and_one_of_another_controller_is_left_alone() {
     assert!(status::is_ours(&service) && patch(&service, &placement).is_none());
     service.remove(&["status", "conditions"]);
     assert!(!status::is_ours(&service) && patch(&service, &Placement::Pending).is_none());
+}
+
+#[test]
+fn a_forecast_names_who_has_a_port_and_a_free_one() {
+    let taken = |cluster: &Cluster, first: Request| -> Vec<String> {
+        let all = forecast(cluster, vec![first, service("b/new")]).into_iter().flat_map(|it| it.taken);
+        all.map(|it| format!("{} {}", it.holder.unwrap().object, it.alternative.unwrap())).collect()
+    };
+    let mut plain = cluster(1, json!([]));
+    plain.used_ports.insert((Tcp, 8080), "the masters".to_owned());
+    assert_eq!(taken(&plain, service("a/old")), ["a/old 8081"]);
+    let moved = Request { ports: vec![(Tcp, 81)], granted: vec![(Tcp, 80)], ..service("a/old") };
+    assert!(taken(&plain, moved.clone()).is_empty());
+    plain.used_locally.insert(([10, 0, 0, 1].into(), (Tcp, 80)), "Pod c/proxy".to_owned());
+    assert_eq!(taken(&plain, moved), ["c/proxy 8081"]);
+    let pooled = cluster(1, json!([{"name": "default", "addresses": ["10.0.0.200-10.0.0.201"]}]));
+    assert!(taken(&pooled, service("a/old")).is_empty());
+    assert!(forecast(&cluster(0, json!([])), vec![service("a/old")]).is_empty());
 }

@@ -35,21 +35,23 @@ impl<'a> Pools<'a> {
             // A mistyped request does not take a Service's address away.
             Err(problem) => (self.present(request), Some(("AllocationFailed", problem))),
         };
-        let Some((pool, addresses)) = found else { return Decision { placement: Placement::Pending, warning } };
+        let Some((pool, addresses)) = found else {
+            return Decision { placement: Placement::Pending, warning, taken: Vec::new() };
+        };
         let present = request.holder.as_ref();
         let chosen = self.choose(request, pool, &addresses);
         if chosen.is_none() {
             warning = Some(("NoNodes", format!("No ready node can hold addresses of the pool {:?}", pool.name)));
         }
         let Some(node) = chosen.or(present.map(|it| it.node.as_str())) else {
-            return Decision { placement: Placement::Pending, warning };
+            return Decision { placement: Placement::Pending, warning, taken: Vec::new() };
         };
         self.owners.extend(addresses.iter().map(|address| (*address, request.name.as_str())));
         let holder = present.filter(|it| it.node == node && it.addresses == addresses).cloned().unwrap_or_else(|| {
             *self.load.entry(node).or_default() += 1;
             Holder { addresses, node: node.to_owned(), epoch: self.cluster.revision }
         });
-        Decision { placement: Placement::Virtual(holder), warning }
+        Decision { placement: Placement::Virtual(holder), warning, taken: Vec::new() }
     }
 
     /// Who else uses an address.

@@ -5,6 +5,7 @@
 //! leader starts that again.
 
 mod actions;
+mod baseline;
 mod judge;
 mod revisions;
 mod workloads;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::{Object, StatusError};
+use barque_apiserver::pipeline::releases::health::{Unserved, stale_configuration};
 use barque_apiserver::pipeline::releases::{
     self, Changed, Health, Member, Phase, RELEASES, Release, Undo, has_health, health,
 };
@@ -20,9 +21,12 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
+use super::baseline::Baseline;
 use super::judge::{Judge, Verdict};
 
 const MAX_CONCURRENT_ROLLBACKS: usize = 8;
+/// In the message of a healthy revision.
+const MAX_WARNINGS: usize = 10;
 /// How long a rollback is repeated, as while a webhook is down.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -33,6 +37,7 @@ struct Rollout {
     workloads: Vec<(Member, Vec<Changed>)>,
     /// The revision that a rollback returns to.
     to: u64,
+    baseline: Baseline,
     has_changes: bool,
     /// When the first of them was applied, in Unix seconds.
     since: i64,
@@ -47,6 +52,7 @@ impl Rollout {
         let all = releases::read_list(snapshot, &head.namespace, Some(head.name.as_str()))?;
         let revisions = releases::undecided(&all);
         let mut changes = releases::changes(snapshot, revisions).unwrap_or_default();
+        let baseline = Baseline::of(&changes);
         let mut members = BTreeMap::new();
         for member in revisions.iter().flat_map(|release| &release.objects) {
             // A later revision may have pruned it.
@@ -60,6 +66,7 @@ impl Rollout {
         Ok(Self {
             workloads: members.into_iter().map(with_steps).collect(),
             to: first.revision.saturating_sub(1),
+            baseline,
             has_changes: revisions.iter().any(|release| release.changed > 0),
             since: first.created,
             finished: HashMap::new(),
@@ -149,11 +156,23 @@ impl Revisions {
             }
             states.push((name.clone(), health(snapshot, workload, rollout.since, now)));
         }
+        let is_up = unjudged.is_empty() && states.iter().all(|(_, it)| matches!(it, Health::Healthy { .. }));
+        let mut unserved = if is_up { self.pipeline.unserved(snapshot, head) } else { Unserved::default() };
+        if !unserved.problems.is_empty() {
+            // What a rollback would not fix counts last, so that it does not end the watch over the workloads.
+            let lasting = self.pipeline.unserved(&rollout.baseline.over(snapshot), head).problems;
+            states.extend(unserved.problems.extract_if(.., |problem| !lasting.contains(problem)));
+        }
         let moment = rollout.judge.moment(self.started, head.created, now);
         let reason = match rollout.judge.judge(&states, head.policy, moment) {
             Verdict::Undecided => return Ok(()),
             Verdict::Healthy if unjudged.is_empty() => {
-                return settle(context, head, Phase::Healthy, head.message.clone()).await;
+                let (phase, message) = match Judge::default().judge(&unserved.problems, head.policy, moment) {
+                    Verdict::Undecided => return Ok(()),
+                    Verdict::Healthy => (Phase::Healthy, healthy_message(snapshot, head, unserved.warnings)?),
+                    Verdict::Failed(reason) => (Phase::Failed, format!("{reason}; a rollback would not fix that")),
+                };
+                return settle(context, head, phase, message).await;
             }
             // Nothing is rolled back: the change may be somebody's repair.
             Verdict::Healthy => {
@@ -207,6 +226,13 @@ impl Loop for Revisions {
         self.progressing = progressing;
         Ok(())
     }
+}
+
+/// A revision's first message and its warnings, which `barque apply --wait` finds by their prefix.
+fn healthy_message(snapshot: &Snapshot, head: &Release, warnings: Vec<String>) -> Result<String, DecodeError> {
+    let warnings = stale_configuration(snapshot, head)?.into_iter().chain(warnings).take(MAX_WARNINGS);
+    let first = (!head.message.is_empty()).then(|| head.message.clone());
+    Ok(first.into_iter().chain(warnings.map(|it| format!("warning: {it}"))).collect::<Vec<_>>().join("; "))
 }
 
 /// The precondition that a revision is still progressing, unless it no longer is.

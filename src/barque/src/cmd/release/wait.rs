@@ -43,6 +43,9 @@ fn verdict(cluster: &Cluster, decided: Revision) -> Result<Revision, ReleaseErro
     let revision = decided.id.revision;
     match decided.phase {
         Phase::Healthy => {
+            for warning in decided.message.split("; ").filter_map(|part| part.strip_prefix("warning: ")) {
+                cluster.note(format!("Warning: {warning}"));
+            }
             cluster.note(format!("Revision {revision} is healthy."));
             Ok(decided)
         }

@@ -3,8 +3,13 @@
 //! Success is what `kubectl rollout status` waits for. Failure is detected earlier than there, from
 //! the Pods of the current template.
 
+pub(in crate::pipeline) mod configuration;
 mod pods;
+pub(in crate::pipeline) mod ports;
 mod revisions;
+pub(in crate::pipeline) mod serving;
+#[cfg(test)]
+mod serving_tests;
 #[cfg(test)]
 mod tests;
 
@@ -16,12 +21,16 @@ use barque_api::validation::Fields as _;
 use barque_store::{Record, Snapshot};
 use serde_json::Value;
 
+pub use self::configuration::stale_configuration;
 use self::pods::{Pod, explain};
+pub use self::serving::Unserved;
 
 const DEPLOYMENTS: &str = "deployments.apps";
 const STATEFUL_SETS: &str = "statefulsets.apps";
 const DAEMON_SETS: &str = "daemonsets.apps";
 const PODS: &str = "pods";
+const SERVICES: &str = "services";
+pub(crate) const INGRESSES: &str = "ingresses.networking.k8s.io";
 pub(crate) const JOBS: &str = "jobs.batch";
 /// Storage names of the resources whose health is watched.
 pub const WORKLOADS: [&str; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS];

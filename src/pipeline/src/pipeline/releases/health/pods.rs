@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
 use barque_runtime::Outline;
 use barque_store::{Record, Snapshot};
@@ -44,6 +45,17 @@ impl Pod {
     /// In Unix seconds.
     pub fn created(&self) -> i64 {
         self.outline.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second())
+    }
+
+    /// When a container last started, in Unix seconds. Not before the Pod's creation, whatever its node's clock says.
+    pub fn started(&self, container: &str) -> Option<i64> {
+        let state = self.containers().find(|it| it.text("name") == container)?.at("state");
+        let time: Timestamp = state.given("running").or(state.given("terminated"))?.text("startedAt").parse().ok()?;
+        Some(time.as_second().max(self.created()))
+    }
+
+    pub fn spec(&self) -> Value {
+        self.record.field(&["spec"]).unwrap_or_default()
     }
 
     /// Empty if it is not set.

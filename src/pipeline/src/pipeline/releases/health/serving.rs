@@ -1,0 +1,202 @@
+//! Whether a revision's Services, Ingresses and claims do what they declare. Pure.
+
+use barque_api::Object;
+use barque_api::validation::Fields as _;
+use barque_runtime::forecast::Forecasts;
+use barque_store::{ObjectName, Record, Snapshot};
+use serde_json::Value;
+
+use super::pods::Pod;
+use super::ports::{self, ADDON};
+use super::{Health, INGRESSES, PODS, SERVICES, WORKLOADS, is_available};
+use crate::pipeline::releases::record::Member;
+
+/// What a revision does not serve.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Unserved {
+    /// What keeps it from being healthy, each with its object's name.
+    pub problems: Vec<(String, Health)>,
+    /// What may be intended, or is not Barque's to serve.
+    pub warnings: Vec<String>,
+}
+
+enum Flaw {
+    Warning(String),
+    /// A controller may still fix it.
+    Waiting(String),
+    Failed(String),
+}
+
+pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts) -> Unserved {
+    let applied = || members.iter().filter(|member| member.applied);
+    let templates = applied().filter_map(|it| Template::of(snapshot.get(&it.key())?)).collect();
+    let (scope, mut found) = (Scope { snapshot, forecasts, templates }, Unserved::default());
+    for member in applied() {
+        let flaws = match (member.storage.as_str(), snapshot.get(&member.key())) {
+            (SERVICES, Some(it)) => scope.balancer(it).into_iter().chain(scope.targets(it)).collect(),
+            (INGRESSES, Some(it)) => scope.ingress(it.object()),
+            (SERVICES | INGRESSES, None) => vec![Flaw::Failed("it was deleted".to_owned())],
+            ("persistentvolumeclaims", Some(it)) => scope.claim(it.object()).into_iter().collect(),
+            _ => Vec::new(),
+        };
+        for flaw in flaws {
+            match flaw {
+                Flaw::Warning(why) => found.warnings.push(format!("{}: {why}", member.display)),
+                Flaw::Waiting(why) => found.problems.push((member.display.clone(), Health::Waiting(why))),
+                Flaw::Failed(why) => found.problems.push((member.display.clone(), Health::Failed(why))),
+            }
+        }
+    }
+    found
+}
+
+/// The Pods that one of the release's objects stands for.
+struct Template<'a> {
+    namespace: &'a str,
+    labels: &'a Value,
+    spec: &'a Value,
+}
+
+impl<'a> Template<'a> {
+    fn of(record: &'a Record) -> Option<Self> {
+        let resource: &str = &record.key().resource;
+        let pod = match resource {
+            PODS => &record.object().0,
+            _ if WORKLOADS.contains(&resource) => record.object().at("spec").map("template")?,
+            _ => return None,
+        };
+        let namespace = &*record.key().object.namespace;
+        Some(Self { namespace, labels: pod.at("metadata").at("labels"), spec: pod.at("spec") })
+    }
+}
+
+fn has_address(object: &Object) -> bool {
+    !object.at("status").at("loadBalancer").list("ingress").is_empty()
+}
+
+struct Scope<'a> {
+    snapshot: &'a Snapshot,
+    forecasts: &'a Forecasts,
+    templates: Vec<Template<'a>>,
+}
+
+impl Scope<'_> {
+    fn balancer(&self, service: &Record) -> Vec<Flaw> {
+        let name = &service.key().object;
+        let forecast = match self.forecasts.get(name) {
+            _ if !ports::is_balanced(service) => return Vec::new(),
+            Some(forecast) => forecast,
+            None if has_address(service.object()) => return Vec::new(),
+            None => return vec![Flaw::Warning("it has no address, and Barque assigns it none".to_owned())],
+        };
+        let mut flaws = Vec::new();
+        for port in &forecast.taken {
+            let why = ports::describe(self.snapshot, port, |namespace| namespace == &*name.namespace);
+            flaws.push(if ports::may_be_freed(port, &name.namespace) { Flaw::Waiting(why) } else { Flaw::Failed(why) });
+        }
+        if flaws.is_empty() && !forecast.is_served {
+            flaws.push(Flaw::Waiting(forecast.problem.as_deref().unwrap_or("it has no address yet").to_owned()));
+        }
+        flaws
+    }
+
+    /// The Pod specs of the release that a Service selects.
+    fn selected(&self, service: &Object) -> Vec<&Value> {
+        let selector = || service.at("spec").entries("selector");
+        let local = self.templates.iter().filter(|it| it.namespace == service.namespace() && selector().count() > 0);
+        local.filter(|it| selector().all(|(key, value)| it.labels.at(key) == value)).map(|it| it.spec).collect()
+    }
+
+    fn pods(&self, service: &Object) -> Vec<Pod> {
+        let selects = |pod: &Pod| service.at("spec").entries("selector").all(|(key, value)| *value == pod.label(key));
+        let all = self.snapshot.list(PODS, Some(service.namespace())).filter_map(Pod::of);
+        all.filter(|pod| pod.is_active() && selects(pod)).collect()
+    }
+
+    /// Why a port of a Service reaches no Pod. Whether anything listens on a number is known only to a probe.
+    fn dead_end(&self, service: &Object, port: &Value) -> Option<String> {
+        let name = port.at("targetPort").as_str()?;
+        let declares = |spec: &Value| {
+            let sidecars = spec.list("initContainers").iter().filter(|it| it.text("restartPolicy") == "Always");
+            let mut declared = spec.list("containers").iter().chain(sidecars).flat_map(|it| it.list("ports"));
+            declared.any(|it| it.text("name") == name && it.text("protocol") == port.text("protocol"))
+        };
+        let selected = self.selected(service);
+        if selected.is_empty() || selected.into_iter().any(declares) {
+            return None;
+        }
+        // A webhook may have added the container that has it.
+        let pods = self.pods(service);
+        let is_dead = !pods.is_empty() && !pods.iter().any(|pod| declares(&pod.spec()));
+        is_dead.then(|| format!("no container has a port named {name:?}, the target of port {}", port.at("port")))
+    }
+
+    fn targets(&self, record: &Record) -> Vec<Flaw> {
+        let service: &Object = record.object();
+        let spec = service.at("spec");
+        if spec.entries("selector").count() == 0 || spec.text("type") == "ExternalName" {
+            return Vec::new();
+        }
+        // Its Pods may come from another release, or get their labels when they are elected.
+        if self.selected(service).is_empty() && self.pods(service).is_empty() {
+            return vec![Flaw::Warning("it selects no Pod".to_owned())];
+        }
+        let dead: Vec<String> = spec.list("ports").iter().filter_map(|port| self.dead_end(service, port)).collect();
+        // Charts often leave a port behind for a feature that is off, and a headless Service is there for its name.
+        let is_useless = dead.len() == spec.list("ports").len() && spec.text("clusterIP") != "None";
+        let fails = is_useless || spec.text("type") == "LoadBalancer";
+        dead.into_iter().map(|why| if fails { Flaw::Failed(why) } else { Flaw::Warning(why) }).collect()
+    }
+
+    fn ingress(&self, ingress: &Object) -> Vec<Flaw> {
+        let spec = ingress.at("spec");
+        let paths = spec.list("rules").iter().flat_map(|rule| rule.at("http").list("paths"));
+        let backends = paths.map(|path| path.at("backend")).chain([spec.at("defaultBackend")]);
+        let flaws = backends.filter_map(|it| self.backend(ingress.namespace(), it.given("service")?));
+        flaws.chain(self.address(ingress)).collect()
+    }
+
+    fn backend(&self, namespace: &str, backend: &Value) -> Option<Flaw> {
+        let (name, wanted) = (backend.text("name"), backend.at("port"));
+        let Some(service) = self.snapshot.find(SERVICES, namespace, name).map(|it| it.object()) else {
+            // For AWS's controller, such a backend names an annotation.
+            let is_service = wanted.text("name") != "use-annotation";
+            return is_service.then(|| Flaw::Waiting(format!("the Service {name} does not exist")));
+        };
+        let (field, wanted) = wanted.given("name").map_or(("port", wanted.at("number")), |name| ("name", name));
+        match service.at("spec").list("ports").iter().find(|port| port.at(field) == wanted) {
+            _ if service.at("spec").text("type") == "ExternalName" => None,
+            Some(port) => self.dead_end(service, port).map(|why| Flaw::Failed(format!("Service {name}: {why}"))),
+            None => Some(Flaw::Failed(format!("the Service {name} has no port {wanted}"))),
+        }
+    }
+
+    fn address(&self, ingress: &Object) -> Option<Flaw> {
+        let class = ingress.at("spec").at("ingressClassName").as_str();
+        let is_ours = class.or(ingress.annotation("kubernetes.io/ingress.class")).is_none_or(|it| it == ADDON.1);
+        let addon = ports::addon(self.snapshot).zip(self.forecasts.get(&ObjectName::new(ADDON.0, ADDON.1)));
+        match addon.filter(|_| is_ours) {
+            Some((deployment, service)) if !is_available(deployment) || !service.is_served => {
+                Some(Flaw::Waiting("the ingress add-on does not serve; see `barque cluster status`".to_owned()))
+            }
+            _ if has_address(ingress) => None,
+            Some(_) => Some(Flaw::Waiting("it has no address yet".to_owned())),
+            None => Some(Flaw::Warning("it has no address, and Barque assigns it none".to_owned())),
+        }
+    }
+
+    fn claim(&self, claim: &Object) -> Option<Flaw> {
+        let name = claim.text(&["spec", "storageClassName"]);
+        let class = self.snapshot.find("storageclasses.storage.k8s.io", "", name);
+        match (claim.text(&["status", "phase"]), class) {
+            ("Bound", _) => None,
+            ("Lost", _) => Some(Flaw::Failed("its volume is lost".to_owned())),
+            // If it has a consumer, that waits for it.
+            (_, Some(class)) if class.text(&["volumeBindingMode"]) == "WaitForFirstConsumer" => None,
+            (_, Some(_)) => Some(Flaw::Waiting("it is not bound".to_owned())),
+            _ if name.is_empty() => Some(Flaw::Warning("it is not bound, and has no StorageClass".to_owned())),
+            _ => Some(Flaw::Waiting(format!("it is not bound, and the StorageClass {name} does not exist"))),
+        }
+    }
+}
