@@ -23,6 +23,14 @@ crate::routes! {
     /// Deletes the objects of a release but those that hold data, provided that `revision` still is the newest.
     Remove { namespace: String, name: String, revision: u64, dry_run: Option<String> } =
         POST "/releases/{namespace}/{name}/remove" => 200 Applied, PerObject, WithKey;
+    /// The manifests and runs of a revision's hooks.
+    #[non_exhaustive]
+    GetHooks { namespace: String, name: String, revision: u64 } =
+        GET "/releases/{namespace}/{name}/hooks" => 200 Value, PerObject, Always;
+    /// Records the outcomes in the body's `runs`.
+    #[non_exhaustive]
+    ReportHooks { namespace: String, name: String, revision: u64 } body: Value =
+        POST "/releases/{namespace}/{name}/hooks" => 200 Value, PerObject, Always;
 }
 
 /// Oldest first.

@@ -17,6 +17,7 @@ use crate::cmd::output::Output;
 use crate::cmd::release::api;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
+use crate::cmd::release::hooks::error::HookError;
 use crate::cmd::release::wait::until_healthy;
 
 /// Where the release stands on one cluster.
@@ -55,9 +56,12 @@ impl State {
             }
             ApplyError::Release(ReleaseError::Superseded { .. }) => Self::Superseded,
             ApplyError::Release(ReleaseError::Failed { .. }) if changed => Self::NotRolledBack,
+            ApplyError::Hook(HookError::Unfinished { .. }) => Self::NotRolledBack,
             ApplyError::Release(ReleaseError::Failed { .. } | ReleaseError::Unsupported)
             | ApplyError::Rejected { .. }
             | ApplyError::FirstJob { .. }
+            | ApplyError::Hook(_)
+            | ApplyError::NoHooks
             | ApplyError::Unsupported
             | ApplyError::Call(CallError::Http { .. } | CallError::Refused { code: 400..500 | 503 | 507, .. }) => {
                 Self::NotApplied
@@ -122,18 +126,23 @@ impl<'a> Step<'a> {
     async fn check(cluster: &'a Cluster, sources: &mut Sources, request: Request<'_>) -> Result<Self, ApplyError> {
         let manifests = sources.manifests(Some(&cluster.remote), request.dry_run).await?;
         let checkable = First { cluster, manifests: &manifests, request }.checkable().await?;
-        let preview = Request { dry_run: true, ..request }.apply(cluster, &checkable).await?;
+        let preview = Request { dry_run: true, ..request }.apply(cluster, &checkable.manifests()).await?;
+        if request.dry_run {
+            err!("{}", checkable.lines(&cluster.prefix));
+        }
         Ok(Self { cluster, manifests, preview, state: State::NotApplied, changed: None })
     }
 
     async fn apply(&mut self, request: Request<'_>) -> Result<(), ApplyError> {
-        First { cluster: self.cluster, manifests: &self.manifests, request }.run().await?;
-        let applied = request.apply(self.cluster, &self.manifests).await?;
+        let first = First { cluster: self.cluster, manifests: &self.manifests, request };
+        let plan = first.run().await?;
+        let applied = request.apply(self.cluster, &plan.manifests()).await?;
         err!("{}", applied.lines(&self.cluster.prefix));
         let changes = !applied.pruned.is_empty() || applied.items.iter().any(|item| item.result != "unchanged");
         let recorded = applied.release.ok_or(ApplyError::Unrecorded)?;
         self.changed = (recorded.created && changes).then(|| recorded.id.clone());
         until_healthy(self.cluster, &recorded.id).await?;
+        first.finish(&plan, &recorded.id).await?;
         self.state = if self.changed.is_some() { State::Healthy } else { State::Unchanged };
         Ok(())
     }

@@ -50,14 +50,15 @@ pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
     let mut output = String::new();
     for cluster in &clusters {
         let manifests = sources.manifests(Some(&cluster.remote), true).await?;
-        let manifests = First { cluster, manifests: &manifests, request }.checkable().await?;
-        let applied = request.apply(cluster, &manifests).await?;
+        let plan = First { cluster, manifests: &manifests, request }.checkable().await?;
+        let applied = request.apply(cluster, &plan.manifests()).await?;
         for item in applied.items {
             output.push_str(&diff(&cluster.prefix, item));
         }
         for name in &applied.pruned {
             output.push_str(&format!("{}{name} would be pruned\n", cluster.prefix));
         }
+        output.push_str(&plan.lines(&cluster.prefix));
     }
     out!("{output}");
     if output.is_empty() { Ok(()) } else { Err(Differs.into()) }

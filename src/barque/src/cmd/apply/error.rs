@@ -9,6 +9,7 @@ use super::build::BuildError;
 use super::files::label;
 use crate::cmd::release::cluster::ContextsError;
 use crate::cmd::release::error::ReleaseError;
+use crate::cmd::release::hooks::error::HookError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
@@ -36,6 +37,10 @@ pub enum ApplyError {
     Call(#[from] CallError),
     #[error(transparent)]
     Release(#[from] ReleaseError),
+    #[error(transparent)]
+    Hook(#[from] HookError),
+    #[error("this cluster cannot record Helm's hooks; upgrade all of its masters, or use the command of their version")]
+    NoHooks,
     #[error("{rejected} of {total} objects rejected; nothing was changed")]
     Rejected { rejected: usize, total: usize },
     #[error("this cluster has no atomic apply; upgrade it, or pipe the output of `-o yaml` to `kubectl apply -f -`")]

@@ -1,41 +1,31 @@
-//! Jobs that complete before the rest of their release is applied, such as migrations.
+//! What an apply does around its transaction: Jobs that run first, and Helm's hooks.
 //!
-//! They are applied outside the release's history, so that no rollback touches them. The release's own transaction
-//! then finds them unchanged. A Job that has completed stays, as the record that it has run.
+//! A Job that runs first is a member of the release, whose transaction finds it unchanged. It stays, as the record
+//! that it has run. Hooks are no members: the revision records their manifests and outcomes.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use barque_admin::call::CallError;
-use barque_admin::remote::RemoteError;
-use barque_admin::routes::releases::Applied;
+use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_api::Object;
-use barque_api::manifest::{describe, runs_first};
-use barque_process::err;
+use barque_api::hooks::{self, Run, accompanies, entries, is_hook, name};
+use barque_api::manifest::runs_first;
 use barque_server::references;
 use barque_store::Key;
-use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
 use super::error::ApplyError;
-use super::request::Request;
+use super::request::{self, Request, Response};
 use super::sources::{Manifests, is_first_job};
 use crate::cmd::release::cluster::Cluster;
+use crate::cmd::release::hooks::client::Client;
+use crate::cmd::release::hooks::error::HookError;
+use crate::cmd::release::hooks::inputs::{self, Content, as_started, id};
+use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, is_task, state};
+use crate::cmd::release::hooks::run::{Runner, stamped};
+use crate::cmd::release::hooks::stored::{self, Summary};
 
-const POLL: Duration = Duration::from_millis(500);
 /// Only in dry runs, where it shows in the diff.
 const REPLACED: &str = "barque.dev/will-be-replaced";
-const WEIGHT: &str = "helm.sh/hook-weight";
-
-fn name(object: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    describe(&text(&object["apiVersion"]), &text(&object["kind"]), &text(&object["metadata"]["name"]))
-}
-
-fn condition<'a>(job: &'a Value, kind: &str) -> Option<&'a Value> {
-    job["status"]["conditions"].as_array()?.iter().find(|it| it["type"] == kind && it["status"] == "True")
-}
 
 /// As [`references`] names it. A cluster-scoped object has a namespace here.
 fn key(object: &Value, namespace: &str) -> Key {
@@ -55,9 +45,7 @@ fn needed_by(users: impl Iterator<Item = usize>, objects: &[Value], namespace: &
     while let Some(user) = queue.pop() {
         let (own, object) = (&keys[user], &objects[user]);
         let mut named = references(own, &Object::from_value(object.clone()).unwrap_or_default());
-        let volumes = object["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
-        let claims = volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
-        named.extend(claims.map(|claim| Key::new("persistentvolumeclaims", &*own.object.namespace, claim)));
+        named.extend(inputs::named(object, namespace).iter().map(|(_, input)| key(input, namespace)));
         let is_user = |subject: &Value| {
             subject["kind"] == "ServiceAccount"
                 && object["kind"] == "ServiceAccount"
@@ -75,38 +63,62 @@ fn needed_by(users: impl Iterator<Item = usize>, objects: &[Value], namespace: &
     found
 }
 
-/// The marked objects by their weight. The first group also has what they need, unless a running workload uses that.
-fn groups(
-    manifests: &Manifests,
-    namespace: &str,
-    is_new: impl Fn(usize) -> bool,
-) -> Result<Vec<Vec<usize>>, ApplyError> {
-    let (objects, mut groups) = (&manifests.objects, BTreeMap::<i64, Vec<usize>>::new());
-    let (marked, rest): (Vec<usize>, Vec<usize>) = (0..objects.len()).partition(|at| runs_first(&objects[*at]));
-    for &index in &marked {
-        let weight = objects[index]["metadata"]["annotations"][WEIGHT].as_str().unwrap_or("0").trim().parse();
-        let problem = format!("{}: {WEIGHT} must be a whole number", name(&objects[index]));
-        let weight = weight.map_err(|_| ApplyError::File { path: manifests.origins[index].clone(), problem })?;
-        groups.entry(weight).or_default().push(index);
-    }
+/// The positions of the members that `early` objects need, unless a running workload uses them. A ConfigMap or Secret
+/// that exists is not changed for a task, which reads a copy.
+fn prerequisites(members: &[Value], early: &[Value], namespace: &str, is_new: impl Fn(usize) -> bool) -> Vec<usize> {
+    let objects = [members, early].concat();
+    let (rest, first) = ((0..members.len()).filter(|at| !runs_first(&members[*at])), members.len()..objects.len());
     let is_running = |at: &usize| {
         let spec = &objects[*at]["spec"];
         !is_new(*at) && (spec["template"].is_object() || spec["jobTemplate"].is_object())
     };
-    let needed = needed_by(marked.into_iter(), objects, namespace);
-    let in_use = needed_by(rest.iter().copied().filter(is_running), objects, namespace);
+    let in_use = needed_by(rest.filter(is_running), &objects, namespace);
+    let needed = needed_by(first.clone(), &objects, namespace);
+    let in_place = needed_by(first.filter(|at| !is_task(&objects[*at])), &objects, namespace);
+    let read = early.iter().flat_map(|object| inputs::named(object, namespace));
+    let read: BTreeSet<String> = read.map(|(_, input)| id(&input, namespace)).collect();
     let comes_along = |at: &usize| match objects[*at]["kind"].as_str() {
         Some("Namespace" | "CustomResourceDefinition") => is_new(*at),
+        Some("ConfigMap" | "Secret") if read.contains(&id(&objects[*at], namespace)) && !in_place.contains(at) => {
+            is_new(*at)
+        }
         _ => needed.contains(at) && (is_new(*at) || !in_use.contains(at)),
     };
-    let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
-    if let Some(first) = groups.first_mut() {
-        first.extend(rest.iter().copied().filter(comes_along));
-    }
-    Ok(groups)
+    (0..members.len()).filter(comes_along).collect()
 }
 
-/// The Jobs of one apply to one cluster.
+/// An apply with its hooks set apart.
+pub struct Plan {
+    members: Manifests,
+    hooks: Vec<Value>,
+    runs: Vec<Run>,
+    /// The newest revision has recorded other hooks.
+    changes_hooks: bool,
+}
+
+impl Plan {
+    fn is_plain(&self) -> bool {
+        self.hooks.is_empty() && !self.members.has_first_jobs()
+    }
+
+    /// What is sent. The record of the hooks comes last, and has no origin.
+    pub fn manifests(&self) -> Manifests {
+        let mut manifests = self.members.clone();
+        if !self.is_plain() {
+            manifests.objects.push(json!({"kind": hooks::KIND, "objects": self.hooks, "runs": self.runs}));
+        }
+        manifests
+    }
+
+    /// For a dry run.
+    pub fn lines(&self, prefix: &str) -> String {
+        let changed = self.changes_hooks.then(|| "the hooks would change".to_owned());
+        let lines = changed.into_iter().chain(self.runs.iter().map(stored::would_run));
+        lines.map(|line| [prefix, &line, "\n"].concat()).collect()
+    }
+}
+
+/// The hooks and Jobs of one apply to one cluster.
 pub struct First<'a> {
     pub cluster: &'a Cluster,
     pub manifests: &'a Manifests,
@@ -118,120 +130,198 @@ impl First<'_> {
         self.manifests.namespace.as_deref().unwrap_or(self.cluster.remote.namespace())
     }
 
-    fn namespace_of<'a>(&'a self, job: &'a Value) -> &'a str {
-        job["metadata"]["namespace"].as_str().unwrap_or(self.namespace())
+    fn client(&self) -> Client<'_> {
+        let (remote, args) = (&self.cluster.remote, self.request.args);
+        Client { remote, namespace: self.namespace(), manager: &args.field_manager, force: args.force_conflicts }
     }
 
-    fn path(&self, job: &Value) -> String {
-        let [namespace, name] = [self.namespace_of(job), job["metadata"]["name"].as_str().unwrap_or_default()]
-            .map(|text| url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
-        format!("/apis/batch/v1/namespaces/{namespace}/jobs/{name}")
+    fn runner(&self) -> Runner<'_> {
+        Runner::new(self.client(), &self.cluster.prefix, self.request.watch.timeout())
     }
 
-    async fn live(&self, job: &Value) -> Result<Option<Value>, RemoteError> {
-        match self.cluster.remote.json(Method::GET, &self.path(job), None).await {
-            Err(RemoteError::Refused { code: 404, .. }) => Ok(None),
-            live => live.map(Some),
-        }
+    /// The objects that are no hooks, as the files have them.
+    fn members(&self) -> Manifests {
+        self.manifests.only(|at| !is_hook(&self.manifests.objects[at]))
     }
 
-    /// The live Jobs that have failed or do another task, by position. A Job cannot be changed, so they are replaced.
-    async fn outdated(&self) -> Result<BTreeMap<usize, Value>, ApplyError> {
-        let mut found = BTreeMap::new();
-        for (index, job) in self.manifests.objects.iter().enumerate().filter(|(_, it)| is_first_job(it)) {
-            let Some(live) = self.live(job).await? else { continue };
-            let alone = self.manifests.only(|at| at == index);
-            let response = Request { dry_run: true, ..self.request }.post(self.cluster, &alone, &[]).await?;
-            let differs = matches!(&response, Err(CallError::Refused { code: 422, message, .. }) if message.contains("immutable"));
-            found.extend((differs || condition(&live, "Failed").is_some()).then_some((index, live)));
-        }
-        Ok(found)
-    }
-
-    /// The manifests for a dry run, which cannot replace a Job. So an outdated one keeps its spec.
-    pub async fn checkable(&self) -> Result<Manifests, ApplyError> {
-        Ok(self.with_specs_of(&self.outdated().await?))
-    }
-
-    fn with_specs_of(&self, outdated: &BTreeMap<usize, Value>) -> Manifests {
-        let mut manifests = self.manifests.clone();
-        for (&index, live) in outdated {
-            let job = &mut manifests.objects[index];
-            job["spec"] = live["spec"].clone();
-            job["metadata"]["annotations"][REPLACED] = json!("it has changed or failed, and runs again first");
-        }
-        manifests
-    }
-
-    /// Waits until a Job has finished or is gone, and returns it.
-    async fn finished(&self, job: &Value, deadline: Instant) -> Result<Option<Value>, ApplyError> {
-        loop {
-            match self.live(job).await {
-                Ok(Some(live)) if condition(&live, "Complete").or(condition(&live, "Failed")).is_none() => {}
-                Err(RemoteError::Http { .. } | RemoteError::Refused { code: 429 | 500.., .. }) => {}
-                live => return Ok(live?),
+    fn split(&self) -> Result<Plan, ApplyError> {
+        let (members, mut hooks, namespace) = (self.members(), Vec::new(), self.namespace());
+        let all = self.manifests.objects.iter().zip(&self.manifests.origins);
+        for (object, path) in all.filter(|(object, _)| is_hook(object) || runs_first(object)) {
+            let invalid =
+                |why: &str| ApplyError::File { path: path.clone(), problem: format!("{}: {why}", name(object)) };
+            let warn = |what: &str| self.cluster.note(format!("Warning: {path}: {}: {what}", name(object)));
+            plan::weight(object).ok_or_else(|| invalid(&format!("{WEIGHT} must be a whole number")))?;
+            if object["metadata"]["name"].as_str().is_none_or(str::is_empty) {
+                return Err(invalid("metadata.name is required"));
             }
-            if Instant::now() >= deadline {
-                return Err(self.stopped(job, "is still running; repeat the command to wait for it"));
+            if !is_hook(object) {
+                continue;
             }
-            sleep(POLL).await;
+            for policy in entries(object, POLICY) {
+                if !plan::is_deleted(object, &policy)
+                    || ![plan::BEFORE_CREATION, plan::SUCCEEDED, plan::FAILED].contains(&policy.as_str())
+                {
+                    warn(&format!("the deletion policy {policy:?} does not apply"));
+                }
+            }
+            if members.objects.iter().any(|member| id(member, namespace) == id(object, namespace)) {
+                warn("the hook is left out, because an ordinary object has its name");
+            } else {
+                hooks.push(object.clone());
+            }
         }
+        // The order of the files is no change.
+        hooks.sort_by_cached_key(|hook| id(hook, namespace));
+        Ok(Plan { members, hooks, runs: Vec::new(), changes_hooks: false })
     }
 
-    fn stopped(&self, job: &Value, outcome: &str) -> ApplyError {
-        let logs = format!("kubectl -n {} logs {}", self.namespace_of(job), name(job));
-        ApplyError::FirstJob { job: name(job), outcome: outcome.to_owned(), logs }
-    }
-
-    /// Deletes a Job once it has finished: two migrations must not overlap.
-    async fn retire(&self, job: &Value, deadline: Instant) -> Result<(), ApplyError> {
-        let Some(live) = self.finished(job, deadline).await? else { return Ok(()) };
-        let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background",
-                             "preconditions": {"uid": live["metadata"]["uid"]}});
-        match self.cluster.remote.json(Method::DELETE, &self.path(job), Some(&options)).await {
-            Ok(_) | Err(RemoteError::Refused { code: 404, .. }) => Ok(()),
-            Err(error) => Err(error.into()),
+    /// The members, with the Jobs that run first as they were started. A dry run cannot replace a Job, so there a
+    /// changed one keeps its spec.
+    async fn started(&self, dry_run: bool) -> Result<Manifests, ApplyError> {
+        let (mut members, client) = (self.members(), self.client());
+        for job in members.objects.iter_mut().filter(|object| is_first_job(object)) {
+            let Some(live) = client.live(job).await? else { continue };
+            *job = as_started(job, &live, self.namespace())?;
+            if dry_run && client.differs(job).await? {
+                job["spec"] = live["spec"].clone();
+            }
         }
+        Ok(members)
     }
 
-    /// Checks the whole release, and then runs the Jobs that have not run yet.
-    pub async fn run(&self) -> Result<(), ApplyError> {
-        if !self.manifests.has_first_jobs() {
+    async fn preview(&self, plan: &mut Plan) -> Result<Response, ApplyError> {
+        plan.members = self.started(true).await?;
+        Request { dry_run: true, ..self.request }.send(self.cluster, &plan.manifests()).await
+    }
+
+    /// Adds the runs that are due, and returns the runner for those that come first.
+    async fn decide(&self, plan: &mut Plan, preview: &Applied) -> Result<Runner<'_>, ApplyError> {
+        let (members, namespace, mut runner) = (self.members().objects, self.namespace(), self.runner());
+        for (object, item) in members.iter().zip(&preview.items) {
+            runner.contents.extend(Content::of(object, item).map(|content| (id(object, namespace), content)));
+            if runs_first(object) && !is_task(object) {
+                runner.claims.extend(inputs::claims(object, namespace));
+            }
+        }
+        let newest = preview.release.as_ref().map_or(0, |it| it.id.revision - u64::from(it.created));
+        for (job, shown) in members.iter().zip(&mut plan.members.objects).filter(|(job, _)| is_first_job(job)) {
+            if let Some(live) = runner.client.live(job).await? {
+                if runner.is_outdated(job, &live).await? {
+                    shown["metadata"]["annotations"][REPLACED] =
+                        json!("it has changed or failed, and runs again first");
+                } else if state(&live) == State::Complete {
+                    continue;
+                }
+            }
+            plan.runs.push(Run::new(job, "run-first", newest + 1));
+        }
+        if plan.hooks.is_empty() {
+            return Ok(runner);
+        }
+        let recorded = preview.release.as_ref().ok_or(ApplyError::NoHooks)?;
+        let (remote, head) = (&self.cluster.remote, RevisionId { revision: newest, ..recorded.id.clone() });
+        let summary = Summary::read(remote, &head).await?;
+        plan.changes_hooks = match summary.hooks {
+            Some(_) => stored::read(remote, &head).await?.0.objects != plan.hooks,
+            None => self.differ_from_members(&plan.hooks, &summary).await?,
+        };
+        // Helm or kubectl has installed it.
+        let is_adopted = members.iter().zip(&preview.items).any(|(object, item)| {
+            newest == 0 && item.result != "created" && object["spec"]["template"].is_object() && !runs_first(object)
+        });
+        let changes = !preview.pruned.is_empty() || preview.items.iter().any(|item| item.result != "unchanged");
+        let operation = if !summary.is_installed() && !is_adopted {
+            Operation::Install
+        } else if changes || plan.changes_hooks || !plan.runs.is_empty() {
+            Operation::Upgrade
+        } else {
+            Operation::Repeat
+        };
+        plan.runs.extend(plan::due(operation, &plan.hooks, summary.runs(), newest + 1));
+        self.validate(plan).await?;
+        Ok(runner)
+    }
+
+    /// Whether the upgrade hooks are new to a revision that has no record of hooks. 0.3.0 applied them as members.
+    async fn differ_from_members(&self, hooks: &[Value], summary: &Summary) -> Result<bool, ApplyError> {
+        let client = self.client();
+        for hook in hooks.iter().filter(|hook| accompanies(hook, "upgrade")) {
+            if summary.objects.iter().all(|member| member.display != name(hook)) {
+                return Ok(true);
+            }
+            if let Some(live) = client.live(hook).await?
+                && (matches!(state(&live), State::Failed(_)) || client.differs(hook).await?)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// A dry run with the hooks that are due, except those that replace an object or whose kind is not served yet.
+    async fn validate(&self, plan: &Plan) -> Result<(), ApplyError> {
+        let (client, mut all, mut seen) = (self.client(), plan.members.clone(), BTreeSet::new());
+        let due = plan::objects_of(&plan.runs, &plan.hooks);
+        for (hook, origin) in self.manifests.objects.iter().zip(&self.manifests.origins) {
+            if due.contains(hook)
+                && client.path(hook).await?.is_some_and(|path| seen.insert(path))
+                && client.live(hook).await?.is_none()
+            {
+                all.objects.push(hook.clone());
+                all.origins.push(origin.clone());
+            }
+        }
+        if all.objects.len() == plan.members.objects.len() {
             return Ok(());
         }
-        let (cluster, objects) = (self.cluster, &self.manifests.objects);
-        let outdated = self.outdated().await?;
-        let check = Request { dry_run: true, ..self.request };
-        let preview: Applied = match check.send(cluster, &self.with_specs_of(&outdated)).await? {
+        let response = Request { dry_run: true, ..self.request }.post(self.cluster, &all, &[]).await?;
+        if response.is_ok() { Ok(()) } else { request::read(response, self.cluster, &all).map(drop) }
+    }
+
+    /// The plan for a dry run. That reports a refusal itself.
+    pub async fn checkable(&self) -> Result<Plan, ApplyError> {
+        let mut plan = self.split()?;
+        if !plan.is_plain()
+            && let Ok(preview) = self.preview(&mut plan).await?
+        {
+            self.decide(&mut plan, &preview.body).await?;
+        }
+        Ok(plan)
+    }
+
+    /// Checks the whole release, and then runs what precedes its transaction.
+    pub async fn run(&self) -> Result<Plan, ApplyError> {
+        let mut plan = self.split()?;
+        if plan.is_plain() {
+            return Ok(plan);
+        }
+        let preview = match self.preview(&mut plan).await? {
             Ok(reply) => reply.body,
-            refusal => return super::request::read(refusal, cluster, self.manifests).map(drop),
+            refusal => request::read(refusal, self.cluster, &plan.members)?,
         };
-        let is_new = |index: usize| preview.items.get(index).is_some_and(|item| item.result == "created");
-        let deadline = Instant::now() + self.request.watch.timeout();
-        for group in groups(self.manifests, self.namespace(), is_new)? {
-            for index in group.iter().filter(|index| outdated.contains_key(index)) {
-                self.retire(&objects[*index], deadline).await?;
-            }
-            let (part, key) =
-                (self.manifests.only(|at| group.contains(&at)), barque_api::world::World::system().new_uid());
-            let response = Request { key: &key, ..self.request }.post(cluster, &part, &[]).await?;
-            let mut applied = super::request::read(response, cluster, &part)?;
-            applied.items.retain(|item| item.result != "unchanged");
-            err!("{}", applied.lines(&cluster.prefix));
-            for item in applied.items.iter().filter(|item| item.result == "configured") {
-                cluster.note(format!("Warning: {} has changed before the rest, so no rollback restores it", item.name));
-            }
-            for job in part.objects.iter().filter(|object| is_first_job(object)) {
-                let Some(live) = self.finished(job, deadline).await? else {
-                    return Err(self.stopped(job, "was deleted"));
-                };
-                if let Some(failed) = condition(&live, "Failed") {
-                    return Err(
-                        self.stopped(job, &format!("has failed: {}", failed["message"].as_str().unwrap_or_default()))
-                    );
-                }
-                cluster.note(format!("{} is complete.", name(job)));
-            }
+        let (runner, members) = (self.decide(&mut plan, &preview).await?, self.members().objects);
+        let pre: Vec<Run> = plan.runs.iter().filter(|run| run.phase.starts_with("pre-")).cloned().collect();
+        if !pre.is_empty() || plan.members.has_first_jobs() {
+            let mut early: Vec<Value> = members.iter().filter(|object| runs_first(object)).cloned().collect();
+            early.extend(preview.release.iter().flat_map(|recorded| stamped(&recorded.id, &pre, &plan.hooks)));
+            let is_new = |index: usize| preview.items.get(index).is_some_and(|item| item.result == "created");
+            let needed = prerequisites(&members, &early, self.namespace(), is_new);
+            runner.step(&needed.into_iter().map(|index| &members[index]).collect::<Vec<_>>()).await?;
+            let count = plan.runs.partition_point(|run| !run.phase.starts_with("post-"));
+            runner.phase(&early, &mut plan.runs[..count], None).await.map_err(|error| match error {
+                HookError::Stopped { task, outcome, logs, .. } => ApplyError::FirstJob { job: task, outcome, logs },
+                other => other.into(),
+            })?;
+        }
+        plan.members = self.started(false).await?;
+        Ok(plan)
+    }
+
+    /// Runs the hooks that follow the revision `id`.
+    pub async fn finish(&self, plan: &Plan, id: &RevisionId) -> Result<(), ApplyError> {
+        for phase in ["post-install", "post-upgrade"] {
+            self.runner().finish(id, phase, &plan.runs, &plan.hooks).await?;
         }
         Ok(())
     }
@@ -242,28 +332,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_job_needs_comes_along_unless_a_running_workload_uses_it() {
+    fn what_a_job_needs_comes_along_unless_it_is_copied_or_a_running_workload_uses_it() {
         let object = |kind: &str, name: &str| json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}});
-        let job = |annotations: Value| {
-            let from = json!([{"configMapRef": {"name": "old"}}, {"secretRef": {"name": "new"}}]);
-            json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"annotations": annotations},
-                   "spec": {"template": {"spec": {"serviceAccountName": "robot", "containers": [{"envFrom": from}]}}}})
-        };
-        let objects = vec![
-            job(json!({"barque.dev/run-first": "true"})),
-            job(json!({"helm.sh/hook": "post-install, pre-upgrade", WEIGHT: "-5"})),
-            job(json!({"helm.sh/hook": "post-install"})),
+        let from = json!([{"configMapRef": {"name": "old"}}, {"secretRef": {"name": "new", "optional": true}}]);
+        let spec = json!({"template": {"spec": {"serviceAccountName": "robot", "containers": [{"envFrom": from}]}}});
+        let early = [json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec})];
+        let members = [
             object("ConfigMap", "old"),
             object("Secret", "new"),
             object("ConfigMap", "new"),
             object("Namespace", "shop"),
-            json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": job(json!({}))["spec"]}),
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": spec}),
             object("ServiceAccount", "robot"),
             json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "subjects": [{"kind": "ServiceAccount", "name": "robot"}]}),
         ];
-        let manifests = Manifests { origins: vec![String::new(); objects.len()], objects, ..Manifests::default() };
-        let with_old = |old: &[usize]| groups(&manifests, "shop", |index| !old.contains(&index)).unwrap();
-        assert_eq!(with_old(&[3, 7]), [vec![1, 4, 6, 8, 9], vec![0]]);
-        assert_eq!(with_old(&[3, 4, 6, 8, 9]), [vec![1, 3, 4, 8, 9], vec![0]]);
+        let with_old = |old: &[usize]| prerequisites(&members, &early, "shop", |index| !old.contains(&index));
+        assert_eq!(with_old(&[0, 4, 5]), [1, 3, 6]);
+        assert_eq!(with_old(&[0, 1, 3, 5, 6]), [5, 6]);
     }
 }

@@ -16,9 +16,10 @@ mod sources;
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::releases::RevisionId;
 use barque_api::cron::go_duration;
+use barque_api::hooks::{self, accompanies, is_hook};
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
-use barque_process::{errln, out, outln};
+use barque_process::{err, errln, out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
@@ -120,23 +121,21 @@ async fn apply(
     format: Format,
 ) -> Result<(), ApplyError> {
     let first = First { cluster, manifests, request };
-    let mut response = if request.dry_run {
-        request.send(cluster, &first.checkable().await?).await?
-    } else {
-        first.run().await?;
-        request.send(cluster, manifests).await?
-    };
+    let plan = if request.dry_run { first.checkable().await? } else { first.run().await? };
+    let sent = plan.manifests();
+    let mut response = request.send(cluster, &sent).await?;
     if let Some(json) = request::json_of(&mut response).filter(|_| format == Format::Json) {
         diff::mask_previous(json);
         outln!("{json:#}");
     }
-    let applied = request::read(response, cluster, manifests)?;
+    let applied = request::read(response, cluster, &sent)?;
     match format {
         Format::Text => out!("{}", applied.lines("")),
         Format::Yaml => out!("{}", yaml(manifests)),
         Format::Json => {}
     }
     if request.dry_run {
+        err!("{}", plan.lines(""));
         return Ok(());
     }
     let Some(recorded) = applied.release else {
@@ -152,11 +151,19 @@ async fn apply(
     if request.watch.wait {
         wait::until_healthy(cluster, &recorded.id).await?;
     }
-    Ok(())
+    first.finish(&plan, &recorded.id).await
 }
 
+/// Without the hooks for rollbacks and deletions, which kubectl would start at once.
 fn yaml(manifests: &Manifests) -> String {
-    manifests.objects.iter().map(encode_yaml).collect::<Vec<_>>().join("---\n")
+    let (shown, hidden): (Vec<_>, Vec<_>) = manifests
+        .objects
+        .iter()
+        .partition(|it| !is_hook(it) || accompanies(it, "install") || accompanies(it, "upgrade"));
+    for hook in hidden {
+        errln!("Warning: {} is left out, because it is a hook for a rollback or deletion", hooks::name(hook));
+    }
+    shown.into_iter().map(encode_yaml).collect::<Vec<_>>().join("---\n")
 }
 
 #[cfg(test)]

@@ -23,10 +23,10 @@ const DEFAULT_TIMEOUT_SECONDS: u64 = 300;
 pub struct RequestArgs {
     /// Take over fields that another field manager owns, and objects of another release.
     #[arg(long)]
-    force_conflicts: bool,
+    pub(super) force_conflicts: bool,
     /// Field manager of the applied fields. The default does not conflict with kubectl apply.
     #[arg(long, default_value = "kubectl", value_name = "NAME")]
-    field_manager: String,
+    pub(super) field_manager: String,
     /// Name of the release, unless one has these objects [default: the Compose project's, or that of the first file or directory].
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = release_name)]
     release: Option<(Option<String>, String)>,
@@ -91,11 +91,15 @@ impl Request<'_> {
         let mut parameters = vec![("release", self.release(manifests).to_owned())];
         parameters.extend(args.prune.then(|| ("prune", "true".to_owned())));
         parameters.extend(rollback.then(|| ("rollbackOnFailure", "true".to_owned())));
+        let has_hooks = record_of_hooks(manifests).is_some();
+        parameters.extend(has_hooks.then(|| ("hooks", "true".to_owned())));
         if rollback || watch.wait {
             parameters.push(("healthTimeout", watch.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).to_string()));
             let stable = watch.stable_seconds.or(manifests.rollback);
             parameters.extend(stable.map(|seconds| ("stableFor", seconds.to_string())));
-        } else if (watch.timeout_seconds.is_some() && !manifests.has_first_jobs()) || watch.stable_seconds.is_some() {
+        } else if (watch.timeout_seconds.is_some() && !has_hooks && !manifests.has_first_jobs())
+            || watch.stable_seconds.is_some()
+        {
             return Err(ApplyError::NothingToTime);
         }
         Ok(parameters)
@@ -103,6 +107,16 @@ impl Request<'_> {
 
     /// Sends it. A cluster that has no releases gets a plain apply, unless the user relies on them.
     pub async fn send(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Response, ApplyError> {
+        let response = self.send_once(cluster, manifests).await?;
+        match record_of_hooks(manifests).filter(|_| matches!(response, Err(CallError::TooOld { code: 400, .. }))) {
+            // Jobs that run first work without the record, which has no origin and so is left out here.
+            Some(record) if record["objects"] == json!([]) => self.send_once(cluster, &manifests.only(|_| true)).await,
+            Some(_) => Err(ApplyError::NoHooks),
+            None => Ok(response),
+        }
+    }
+
+    async fn send_once(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Response, ApplyError> {
         let mut parameters = self.release_parameters(manifests)?;
         if let Some((Some(namespace), _)) = &self.args.release {
             parameters.push(("releaseNamespace", namespace.clone()));
@@ -125,6 +139,9 @@ impl Request<'_> {
         manifests: &Manifests,
         response: Response,
     ) -> Result<Response, ApplyError> {
+        if record_of_hooks(manifests).is_some() {
+            return Ok(response);
+        }
         let is_old = matches!(response, Err(CallError::TooOld { code: 400, .. }));
         let is_unwatched =
             matches!(&response, Err(CallError::Refused { code: 409, message, .. }) if message.starts_with(UNWATCHED));
@@ -179,6 +196,11 @@ impl Request<'_> {
             response => Ok(response),
         }
     }
+}
+
+/// It follows the objects of the files.
+fn record_of_hooks(manifests: &Manifests) -> Option<&Value> {
+    manifests.objects.get(manifests.origins.len()).filter(|last| last["kind"] == barque_api::hooks::KIND)
 }
 
 /// What the server sent.

@@ -6,9 +6,11 @@ use barque_api::table::human_duration;
 use barque_api::world::World;
 use barque_process::out;
 use clap::Args;
+use serde::Deserialize as _;
 
 use super::api::{self, dns_label};
 use super::error::ReleaseError;
+use super::hooks::stored::Summary;
 use crate::cmd::cluster::members::table;
 use crate::cmd::output::Output;
 
@@ -38,16 +40,19 @@ pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
         Output::Text if revisions.is_empty() => {
             format!("No releases in namespace {}.\n", args.namespace.as_deref().unwrap_or(remote.namespace()))
         }
-        Output::Text => text(&revisions, World::system().now().as_second()),
+        Output::Text => {
+            let summaries = Vec::<Summary>::deserialize(&history.json["items"]).map_err(|it| remote.malformed(it))?;
+            text(&revisions, &summaries, World::system().now().as_second())
+        }
     };
     out!("{output}");
     Ok(())
 }
 
-fn text(revisions: &[Revision], now: i64) -> String {
+fn text(revisions: &[Revision], summaries: &[Summary], now: i64) -> String {
     let header = ["RELEASE", "REVISION", "AGE", "USER", "CHANGED", "STATUS", "MESSAGE"];
     let (mut rows, mut kept) = (vec![header.map(str::to_owned).to_vec()], String::new());
-    for revision in revisions {
+    for (revision, summary) in revisions.iter().zip(summaries) {
         let (name, number) = (&revision.id.name, revision.id.revision);
         // One row, also if the reason has several lines.
         let message = revision.message.replace(char::is_control, " ");
@@ -60,6 +65,10 @@ fn text(revisions: &[Revision], now: i64) -> String {
             format!("{:?}", revision.phase),
             message,
         ]);
+        for run in summary.runs() {
+            let hook = format!("{} hook {}", run.phase, run.name).replace(char::is_control, " ");
+            kept.push_str(&format!("Revision {number} of {name}, {hook}: {:?}\n", run.outcome));
+        }
         for object in &revision.kept {
             kept.push_str(&format!("Revision {number} of {name} kept {object}\n"));
         }

@@ -5,6 +5,8 @@ use barque_process::{errln, out};
 use clap::Args;
 
 use super::error::ReleaseError;
+use super::hooks::run::report;
+use super::hooks::stored::{Choice, Stored};
 use super::objects::{Release, ReleaseArgs};
 
 /// Arguments of `barque remove`.
@@ -15,14 +17,24 @@ pub struct RemoveArgs {
     /// Run all checks on the server, but change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// What to do about Helm's delete hooks [default: run them if you applied them, and otherwise refuse].
+    #[arg(long, value_enum)]
+    hooks: Option<Choice>,
 }
 
 /// Runs the command.
 pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
     let release = Release::open(&args.release).await?;
-    let RevisionId { namespace, name, revision } = release.head.id;
-    let request = Remove { namespace, name, revision, dry_run: args.dry_run.then(|| "All".to_owned()) };
-    let applied = match release.remote.call(request).await {
+    let request = |dry_run: bool| {
+        let RevisionId { namespace, name, revision } = release.head.id.clone();
+        Remove { namespace, name, revision, dry_run: dry_run.then(|| "All".to_owned()) }
+    };
+    let hooks = Stored::open(&release.remote, &release.head.id, "delete", args.hooks).await?;
+    if hooks.has_pre_hooks() {
+        release.remote.call(request(true)).await?;
+    }
+    let ran = hooks.before(&release.head.id, args.dry_run).await?;
+    let applied = match release.remote.call(request(args.dry_run)).await {
         Err(error) if error.is_outcome_unknown() && !args.dry_run => return Err(ReleaseError::UnknownRemoval),
         reply => reply?.body,
     };
@@ -30,11 +42,16 @@ pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
     for note in applied.notes() {
         errln!("{note}");
     }
+    let recorded = applied.release.filter(|_| !args.dry_run);
     if applied.pruned.is_empty() {
         errln!("Nothing is left to remove.");
-    } else if let Some(recorded) = applied.release.filter(|_| !args.dry_run) {
-        let RevisionId { namespace, name, revision } = recorded.id;
+    } else if let Some(recorded) = &recorded {
+        let RevisionId { namespace, name, revision } = &recorded.id;
         errln!("Release {namespace}/{name}: revision {revision} removes it. `barque rollback` brings it back.");
+    }
+    if let Some(recorded) = recorded {
+        report(&release.remote, &recorded.id, &ran).await?;
+        hooks.after(&recorded.id).await?;
     }
     Ok(())
 }

@@ -8,6 +8,8 @@ use clap::Args;
 use super::api::{self, dns_label};
 use super::cluster::Cluster;
 use super::error::ReleaseError;
+use super::hooks::run::report;
+use super::hooks::stored::{Choice, Stored, Summary};
 use super::wait;
 
 /// Arguments of `barque rollback`.
@@ -28,6 +30,9 @@ pub struct ReleaseRollbackArgs {
     /// Wait until the restored workloads are healthy.
     #[arg(long)]
     wait: bool,
+    /// What to do about Helm's rollback hooks [default: run them if you applied them, and otherwise refuse].
+    #[arg(long, value_enum)]
+    hooks: Option<Choice>,
     #[command(flatten)]
     remote: RemoteArgs,
 }
@@ -36,7 +41,23 @@ pub struct ReleaseRollbackArgs {
 pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     let cluster = Cluster::open(&args.remote)?;
     let history = api::history(&cluster.remote, args.namespace.as_deref(), Some(&args.name)).await?;
-    let (newest, to) = choose(&history.body.items, args.to)?;
+    let (remote, revisions) = (&cluster.remote, &history.body.items);
+    // The same command has left hooks unfinished.
+    if let Some(head) = revisions.last().filter(|head| head.undoes.is_some() && !args.dry_run)
+        && args.to.is_none_or(|to| head.message == format!("rollback to revision {to}"))
+        && Summary::read(remote, &head.id).await?.runs().iter().any(|run| run.is_unfinished())
+    {
+        let hooks = Stored::open(remote, &head.id, "rollback", args.hooks).await?;
+        return finish(&cluster, &hooks, &head.id, args.wait).await;
+    }
+    let (newest, to) = choose(revisions, args.to)?;
+    // As in Helm, the hooks are those of the revision that comes back. One that has left the history has none.
+    let target = revisions.iter().find(|it| it.id.revision == to).map(|it| it.id.clone()).unwrap_or_default();
+    let hooks = Stored::open(remote, &target, "rollback", args.hooks).await?;
+    if hooks.has_pre_hooks() {
+        api::rollback(remote, newest, to, true).await?;
+    }
+    let ran = hooks.before(newest, args.dry_run).await?;
     let applied = api::rollback(&cluster.remote, newest, to, args.dry_run).await?;
     for note in applied.notes() {
         cluster.note(note);
@@ -45,10 +66,15 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     let Some(recorded) = applied.release.filter(|_| !args.dry_run) else { return Ok(()) };
     let RevisionId { namespace, name, revision } = &recorded.id;
     cluster.note(format!("Release {namespace}/{name}: revision {revision} goes back to revision {to}."));
-    if args.wait {
-        wait::until_healthy(&cluster, &recorded.id).await?;
+    report(remote, &recorded.id, &ran).await?;
+    finish(&cluster, &hooks, &recorded.id, args.wait).await
+}
+
+async fn finish(cluster: &Cluster, hooks: &Stored<'_>, id: &RevisionId, waits: bool) -> Result<(), ReleaseError> {
+    if waits {
+        wait::until_healthy(cluster, id).await?;
     }
-    Ok(())
+    Ok(hooks.after(id).await?)
 }
 
 /// The newest revision, and the one to go back to. A rollback is undone only on request: whoever

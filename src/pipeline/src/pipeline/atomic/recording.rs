@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use barque_api::hooks::{Hooks, Outcome};
 use barque_api::{Object, Reason, StatusError, crd, managed, manifest};
 use barque_store::{Key, Op, Precondition, RememberedOutcome, RequestId, Snapshot};
 use serde_json::json;
@@ -14,9 +15,11 @@ use super::{Change, Item, MAX_STORED_BYTES, addresses};
 use crate::admission::NAMESPACES;
 use crate::auth::proof::Proof;
 use crate::pipeline::releases::health::{Health, JOBS, health, is_available};
-use crate::pipeline::releases::identity::{Asked, Identity, identify};
+use crate::pipeline::releases::identity::{Asked, Identity, identify, label};
 use crate::pipeline::releases::protect::{Protected, against_removing, is_lasting};
-use crate::pipeline::releases::{self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, retention, revert};
+use crate::pipeline::releases::{
+    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, hooks, retention, revert,
+};
 use crate::pipeline::{Pipeline, RequestContext};
 
 /// Objects that a release remembers, including those that are left for pruning.
@@ -53,6 +56,9 @@ pub struct Intent {
     pub(super) message: String,
     /// Of the request's credential.
     pub(super) proof: Option<Proof>,
+    pub(super) hooks: Hooks,
+    /// The objects of an apply's hooks. They are no members, even if they were.
+    pub(super) hook_keys: HashSet<Key>,
 }
 
 /// What only a rollback records.
@@ -94,6 +100,12 @@ impl Intent {
         Self { proof: Some(proof), ..self }
     }
 
+    /// Records hooks with the revision. `items` are their objects, which are not applied.
+    pub fn set_hooks(&mut self, hooks: Hooks, items: &[Item]) {
+        self.hooks = hooks;
+        self.hook_keys = addresses(items).map(|address| address.key.clone()).collect();
+    }
+
     /// Leaves an object alone without an item.
     pub(super) fn keep(&mut self, member: &Member, why: &str) {
         self.kept.push(format!("{}: {why}", member.display));
@@ -106,7 +118,7 @@ impl Intent {
 
     /// A plain apply worked before there were releases, so it goes on where it cannot be recorded.
     fn unrecorded(&self, error: StatusError) -> Result<Recorded, StatusError> {
-        if self.needs_watcher() || self.based_on.is_some() {
+        if self.needs_watcher() || self.based_on.is_some() || !self.hooks.objects.is_empty() {
             return Err(error);
         }
         Ok(Recorded { warnings: vec![format!("not recorded as a release: {}", error.message)], ..Recorded::default() })
@@ -156,14 +168,22 @@ impl Pipeline {
         name: &str,
         latest: u64,
     ) -> Result<(Vec<Item>, Intent), StatusError> {
-        let Some(head) = releases::read_head(&self.store.view().snapshot(), namespace, name)? else {
+        let snapshot = self.store.view().snapshot();
+        let Some(head) = releases::read_head(&snapshot, namespace, name)? else {
             return Err(StatusError::new(Reason::NotFound, format!("namespace {namespace:?} has no release {name:?}")));
+        };
+        let earlier = head.hooks(&snapshot)?.unwrap_or_default();
+        let hooks = if head.message == "removal" {
+            hooks::continued(earlier)
+        } else {
+            hooks::inherited(earlier, "post-delete", latest + 1, Outcome::Pending)
         };
         let Release { namespace, name, field_manager, .. } = head;
         let mut intent = Intent {
             namespace,
             name,
             field_manager,
+            hooks,
             is_removal: true,
             message: "removal".to_owned(),
             ..Intent::default()
@@ -194,7 +214,7 @@ impl Pipeline {
         for member in &head.objects {
             let key = member.key();
             let live = snapshot.get(&key).filter(|live| live.uid() == member.uid && !applied.contains(&key));
-            let Some(live) = live else { continue };
+            let Some(live) = live.filter(|_| !intent.hook_keys.contains(&key)) else { continue };
             let protected = match &mut protected {
                 Some(protected) => protected,
                 none => none.insert(Protected::new(&snapshot, &self.registry(), &head.namespace, &head.name)?),
@@ -233,6 +253,9 @@ impl Pipeline {
         {
             return intent.unrecorded(forbidden(head));
         }
+        if !request.force && !intent.hook_keys.is_empty() {
+            self.refuse_foreign_hooks(request, intent, &stage.base).await?;
+        }
         let Some(namespace) = stage.preview(&Key::new(NAMESPACES, "", intent.namespace.as_str())).1 else {
             return intent.unrecorded(StatusError::not_found("", NAMESPACES, &intent.namespace));
         };
@@ -256,7 +279,9 @@ impl Pipeline {
             kept: intent.kept.iter().cloned().chain(kept).take(MAX_KEPT).collect(),
             pruned: items.iter().filter(|item| item.is_pruned()).filter(is_deleted).map(Item::display).collect(),
         };
-        if head.is_none() && self.isolates_namespaces() && !self.may_begin(&request.user, &release).await {
+        // Hooks alone prove no right to anything.
+        let is_checked = self.isolates_namespaces() || items.is_empty();
+        if head.is_none() && is_checked && !self.may_begin(&request.user, &release).await {
             let why = format!(
                 "none of the objects is in namespace {:?}, where this user cannot create ConfigMaps",
                 intent.namespace
@@ -286,6 +311,27 @@ impl Pipeline {
             .warnings
             .extend(early.map(|job| format!("{job} starts with the rest: only `barque apply` runs it first")));
         Ok(recorded)
+    }
+
+    /// Running a hook replaces its object, which must not be another release's. A user who could not replace it
+    /// learns nothing about it.
+    async fn refuse_foreign_hooks(
+        &self,
+        request: &RequestContext,
+        intent: &Intent,
+        snapshot: &Snapshot,
+    ) -> Result<(), StatusError> {
+        for mut other in releases::all_heads(snapshot)? {
+            other.objects.retain(|member| member.applied && intent.hook_keys.contains(&member.key()));
+            if let Some(member) = other.objects.first()
+                && (other.namespace != intent.namespace || other.name != intent.name)
+                && self.may_all(&request.user, "patch", &other).await
+            {
+                let why = format!("{} belongs to the release {}; nothing was changed", member.display, label(&other));
+                return Err(StatusError::new(Reason::Conflict, why));
+            }
+        }
+        Ok(())
     }
 
     /// What a committed request recorded, according to the store: another copy of it may be the one that committed.
@@ -332,9 +378,15 @@ fn stage_revision(
     }
     let mut preconditions = vec![Precondition::Absent(release.key())];
     let mut ops = Vec::new();
+    let mut next = intent.hooks.clone();
     if let Some(mut head) = head {
+        let previous = head.hooks(&stage.base)?.unwrap_or_default();
+        if intent.is_partial && next.objects.is_empty() {
+            next = hooks::continued(previous.clone());
+            next.runs.extend_from_slice(&intent.hooks.runs);
+        }
         let is_repeat = contents.is_empty() && intent.undoing.is_none() && head.objects == release.objects;
-        if is_repeat && (is_open(&head) || !intent.waits) {
+        if is_repeat && hooks::is_repeat(&next, &previous) && (is_open(&head) || !intent.waits) {
             // There is no new revision to list them.
             warnings.extend(release.kept.iter().map(|kept| format!("not pruned: {kept}")));
             stage.preconditions.extend(preconditions);
@@ -358,6 +410,7 @@ fn stage_revision(
         }
         ops.push(head.put());
     }
+    ops.extend(release.put_hooks(&next));
 
     let size = |op: &Op| if let Op::Put(_, draft) = op { draft.len() } else { 0 };
     let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put());
@@ -499,7 +552,7 @@ fn members(items: &[Item], intent: &Intent, head: Option<&Release>, stage: &Stag
         let Some((change, uid)) = uid_after(&member.key()) else { continue };
         // A rollback, this one or an earlier one, gives a pruned object a new uid.
         let is_ours = uid == member.uid || change == Change::Created || known.contains(uid.as_str());
-        if is_ours && members.len() < MAX_MEMBERS {
+        if is_ours && !intent.hook_keys.contains(&member.key()) && members.len() < MAX_MEMBERS {
             members.entry(member.key()).or_insert(Member { uid, ..member });
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use barque_api::hooks::Outcome::{Pending, Skipped};
 use barque_api::{Object, Reason, StatusError};
 use barque_store::{Key, Record, Snapshot};
 use serde_json::{Value, json};
@@ -70,6 +71,11 @@ impl Pipeline {
             message: format!("rollback to revision {to}"),
             ..Intent::default()
         };
+        if let Some(hooks) = target.map(|target| target.hooks(&snapshot)).transpose()?.flatten() {
+            // The leader runs no hooks.
+            let outcome = if request.actor_term.is_some() { Skipped } else { Pending };
+            intent.hooks = releases::hooks::inherited(hooks, "post-rollback", latest + 1, outcome);
+        }
         let items = self.undo_items(request, &snapshot, undone, changes, &mut intent)?;
         Ok((items, intent))
     }

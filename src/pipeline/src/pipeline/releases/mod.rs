@@ -6,6 +6,7 @@
 
 mod access;
 pub mod health;
+pub(super) mod hooks;
 pub(super) mod identity;
 pub(super) mod needs;
 pub(super) mod protect;

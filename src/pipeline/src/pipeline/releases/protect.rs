@@ -16,6 +16,7 @@ use crate::admission::NAMESPACES;
 
 pub const CLAIMS: &str = "persistentvolumeclaims";
 const STATEFUL_SETS: &str = "statefulsets.apps";
+const RESOURCE_POLICY: &str = "helm.sh/resource-policy";
 const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
 
 const SHARED: &str = "another release has applied it";
@@ -77,6 +78,9 @@ pub fn against_deleting(storage: &str, object: &Object) -> Option<&'static str> 
         | "volumesnapshotcontents.snapshot.storage.k8s.io" => Some("it holds data"),
         STATEFUL_SETS if object.text(&["spec", RETENTION, "whenDeleted"]) == "Delete" => {
             Some("its claims would be deleted with it")
+        }
+        _ if object.text(&["metadata", "annotations", RESOURCE_POLICY]).trim().eq_ignore_ascii_case("keep") => {
+            Some("its helm.sh/resource-policy is keep")
         }
         _ => None,
     }

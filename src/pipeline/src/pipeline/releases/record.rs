@@ -200,7 +200,7 @@ impl Release {
     }
 
     /// Padded, so that the store lists revisions in order.
-    fn record_name(&self) -> String {
+    pub(super) fn record_name(&self) -> String {
         format!("{}.{}.{:010}", self.namespace_uid, self.name, self.revision)
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use barque_store::{Key, Record, Snapshot};
 
+use super::hooks::HOOKS;
 use super::record::{CONTENTS, Phase, RELEASES, Release, identity, undecided, with_prefix};
 use crate::admission::NAMESPACES;
 
@@ -28,6 +29,10 @@ pub(in crate::pipeline) struct Trimmed {
 
 fn contents<'a>(snapshot: &'a Snapshot, revision: &Record) -> Option<&'a Arc<Record>> {
     snapshot.find(CONTENTS, "", &revision.key().object.name)
+}
+
+fn hooks<'a>(snapshot: &'a Snapshot, revision: &Record) -> Option<&'a Arc<Record>> {
+    HOOKS.record(snapshot, &revision.key().object.name)
 }
 
 /// How many of a release's newest revisions the leader may still need.
@@ -55,7 +60,8 @@ fn trim(snapshot: &Snapshot, all: &[Arc<Record>]) -> Trimmed {
 
     let (mut expired, mut optional, mut count, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
     for (is_needed, age, record) in ranked {
-        let (size, contents) = (record.bytes().len(), contents(snapshot, record));
+        let (contents, hooks) = (contents(snapshot, record), hooks(snapshot, record));
+        let size = record.bytes().len() + hooks.map_or(0, |hooks| hooks.bytes().len());
         // The newest revision says which objects are the release's.
         let fits = age < PER_RELEASE && count < PER_NAMESPACE && (age == 0 || bytes + size <= BYTES_PER_NAMESPACE);
         if is_needed {
@@ -64,7 +70,7 @@ fn trim(snapshot: &Snapshot, all: &[Arc<Record>]) -> Trimmed {
             (count, bytes) = (count + 1, bytes + size);
             optional.extend(contents);
         } else {
-            expired.extend([record].into_iter().chain(contents).map(|record| record.key().clone()));
+            expired.extend([record].into_iter().chain(contents).chain(hooks).map(|record| record.key().clone()));
         }
     }
     let is_full = count > PER_NAMESPACE || bytes > BYTES_PER_NAMESPACE;
@@ -79,6 +85,7 @@ fn trim(snapshot: &Snapshot, all: &[Arc<Record>]) -> Trimmed {
 pub(in crate::pipeline) fn make_room(snapshot: &Snapshot, namespace_uid: &str) -> Trimmed {
     let all = with_prefix(snapshot, &format!("{namespace_uid}."));
     let records = all.iter().chain(all.iter().filter_map(|revision| contents(snapshot, revision)));
+    let records = records.chain(all.iter().filter_map(|revision| hooks(snapshot, revision)));
     let fits =
         all.len() <= PER_NAMESPACE && records.map(|record| record.bytes().len()).sum::<usize>() <= BYTES_PER_NAMESPACE;
     if fits { Trimmed::default() } else { trim(snapshot, &all) }
@@ -101,6 +108,11 @@ pub fn expired(snapshot: &Snapshot) -> Vec<Key> {
             expired.extend(revisions.iter().chain(contents).map(|record| record.key().clone()));
         }
     }
+    // A master of 0.3.0 deletes a revision without its hooks.
+    let orphans = HOOKS.records(snapshot).filter(|record| {
+        !namespaces.contains(identity(record).0) || snapshot.find(RELEASES, "", &record.key().object.name).is_none()
+    });
+    expired.extend(orphans.map(|record| record.key().clone()));
     expired
 }
 

@@ -1,0 +1,300 @@
+//! Runs one phase. Each hook is stamped with its release, revision and phase, so a repeated command finds the tasks
+//! that it has started.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::releases::{ReportHooks, RevisionId};
+use barque_api::hooks::{Outcome, Run, is_hook, name};
+use barque_api::validation::Fields as _;
+use barque_api::world::World;
+use barque_process::errln;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::client::Client;
+use super::error::HookError;
+use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
+use super::plan::{self, State, is_deleted, is_task, state};
+
+const POLL: Duration = Duration::from_millis(500);
+/// How long a task must be idle to be replaced. A Pod's status lags behind its containers.
+const IDLE: Duration = Duration::from_secs(5);
+const STAMP: &str = "barque.dev/hook-run";
+const TTL: &str = "ttlSecondsAfterFinished";
+/// The field manager of copies.
+const COPIER: &str = "barque-inputs";
+/// The field manager of what is added to an object later.
+const CLEANER: &str = "barque-cleanup";
+
+pub struct Runner<'a> {
+    pub client: Client<'a>,
+    /// For each line of progress.
+    pub prefix: &'a str,
+    /// For each wait.
+    pub timeout: Duration,
+    /// The ConfigMaps and Secrets of the apply that follows, by [`id`].
+    pub contents: BTreeMap<String, Content>,
+    /// The claims of the databases that run first.
+    pub claims: Vec<Value>,
+}
+
+fn stamp(object: &Value) -> &str {
+    object["metadata"]["annotations"].text(STAMP)
+}
+
+/// The stamped hooks for some runs of one phase.
+pub fn stamped(release: &RevisionId, runs: &[Run], hooks: &[Value]) -> Vec<Value> {
+    let Some(Run { revision, phase, .. }) = runs.first() else { return Vec::new() };
+    let mut objects = plan::objects_of(runs, hooks);
+    for hook in &mut objects {
+        hook["metadata"]["annotations"][STAMP] =
+            json!(format!("{}/{} {revision} {phase}", release.namespace, release.name));
+    }
+    objects
+}
+
+/// Records outcomes with a revision.
+pub async fn report(remote: &Remote, id: &RevisionId, runs: &[Run]) -> Result<(), HookError> {
+    if !runs.is_empty() {
+        let RevisionId { namespace, name, revision } = id.clone();
+        remote.call(ReportHooks::request(namespace, name, revision, json!({"runs": runs}))).await?;
+    }
+    Ok(())
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(client: Client<'a>, prefix: &'a str, timeout: Duration) -> Self {
+        Self { client, prefix, timeout, contents: BTreeMap::new(), claims: Vec::new() }
+    }
+
+    /// Runs the unfinished hooks of a phase that follows the revision `id`.
+    pub async fn finish(&self, id: &RevisionId, phase: &str, runs: &[Run], hooks: &[Value]) -> Result<(), HookError> {
+        let mut runs: Vec<Run> = runs.iter().filter(|run| run.phase == phase && run.is_unfinished()).cloned().collect();
+        let result = self.phase(&stamped(id, &runs, hooks), &mut runs, Some(id)).await;
+        result.map_err(|error| HookError::Unfinished { revision: id.revision, source: Box::new(error) })
+    }
+
+    /// Applies the objects in order, and sets the outcomes of `runs`. Those are recorded with `revision` before the
+    /// deletion policies remove the evidence.
+    pub async fn phase(
+        &self,
+        objects: &[Value],
+        runs: &mut [Run],
+        revision: Option<&RevisionId>,
+    ) -> Result<(), HookError> {
+        let (mut ended, mut result) = (Vec::new(), Ok(()));
+        for step in plan::steps(objects) {
+            let step: Vec<&Value> = step.into_iter().map(|index| &objects[index]).collect();
+            result = self.step(&step).await;
+            let (outcome, policy) = match &result {
+                Ok(()) => (Outcome::Succeeded, plan::SUCCEEDED),
+                Err(HookError::Stopped { has_failed: true, .. }) => (Outcome::Failed, plan::FAILED),
+                // A task may still run, and need the hooks before it.
+                Err(_) => return result,
+            };
+            for object in step {
+                runs.iter_mut().filter(|run| run.name == name(object)).for_each(|run| run.outcome = outcome);
+                ended.push((object, policy));
+            }
+            if result.is_err() {
+                break;
+            }
+        }
+        if let Some(id) = revision {
+            report(self.client.remote, id, runs).await?;
+        }
+        for (object, policy) in ended.into_iter().rev().filter(|(object, _)| is_hook(object)) {
+            result = result.and(self.clean_up(object, policy).await);
+        }
+        result
+    }
+
+    async fn clean_up(&self, hook: &Value, policy: &str) -> Result<(), HookError> {
+        let Some(live) = self.client.live(hook).await?.filter(|live| stamp(live) == stamp(hook)) else { return Ok(()) };
+        if is_deleted(hook, policy) {
+            self.client.delete(&live, "Background").await?;
+        } else if is_task(hook) && !hook["spec"][TTL].is_null() {
+            self.amend(&live, json!({"spec": {TTL: hook["spec"][TTL]}})).await?;
+        }
+        Ok(())
+    }
+
+    async fn amend(&self, object: &Value, mut fields: Value) -> Result<(), HookError> {
+        for (outer, inner) in [("apiVersion", "namespace"), ("kind", "name")] {
+            fields[outer] = object[outer].clone();
+            fields["metadata"][inner] = object["metadata"][inner].clone();
+        }
+        Client { manager: CLEANER, ..self.client }.apply(&[fields], false).await?;
+        Ok(())
+    }
+
+    /// Applies objects together, and waits for the tasks among them.
+    pub async fn step(&self, objects: &[&Value]) -> Result<(), HookError> {
+        let mut plain = Vec::new();
+        for &object in objects {
+            let live = if is_task(object) || is_hook(object) { self.client.live(object).await? } else { None };
+            let [own, other] =
+                [Some(object), live.as_ref()].map(|it| it.and_then(|it| stamp(it).split_once(' ')).map(|it| it.0));
+            if let Some((_, other)) = own.zip(other).filter(|(own, other)| own != other && !self.client.force) {
+                return Err(HookError::Foreign { hook: name(object), release: other.to_owned() });
+            }
+            if is_task(object) {
+                self.start(object, live).await?;
+                continue;
+            }
+            if let Some(live) = live.filter(|_| is_deleted(object, plan::BEFORE_CREATION))
+                && (stamp(&live) != stamp(object) || self.client.differs(object).await?)
+            {
+                self.remove(&live, "Background").await?;
+            }
+            plain.push(object.clone());
+        }
+        self.apply(&plain).await?;
+        for task in objects.iter().filter(|object| is_task(object)) {
+            match self.wait(task, false).await?.as_ref().map(state) {
+                None => return Err(self.stopped(task, "was deleted", true)),
+                Some(State::Failed(why)) => return Err(self.stopped(task, &format!("has failed: {why}"), true)),
+                Some(_) => errln!("{}{} is complete.", self.prefix, name(task)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, objects: &[Value]) -> Result<(), HookError> {
+        let (applied, prefix) = (self.client.apply(objects, false).await?, self.prefix);
+        for note in applied.notes() {
+            errln!("{prefix}{note}");
+        }
+        for (item, object) in applied.items.iter().zip(objects).filter(|(item, _)| item.result != "unchanged") {
+            errln!("{prefix}{} {}", item.name, item.result);
+            if item.result == "configured" && !is_hook(object) {
+                errln!("{prefix}Warning: {} has changed before the rest, so no rollback restores it", item.name);
+            }
+        }
+        Ok(())
+    }
+
+    fn inputs(&self, task: &Value) -> BTreeMap<String, Value> {
+        let named = inputs::named(task, self.client.namespace).into_iter().map(|(_, input)| input);
+        named.chain(self.claims.iter().cloned()).map(|input| (id(&input, ""), input)).collect()
+    }
+
+    /// The live input, if the user may read it.
+    async fn look_up(&self, input: &Value) -> Result<Option<Option<Value>>, RemoteError> {
+        match self.client.live(input).await {
+            Err(RemoteError::Refused { code: 403, .. }) => Ok(None),
+            live => live.map(Some),
+        }
+    }
+
+    /// Whether a live task has failed, or is not the run that `task` asks for.
+    pub async fn is_outdated(&self, task: &Value, live: &Value) -> Result<bool, HookError> {
+        if matches!(state(live), State::Failed(_))
+            || !live["metadata"]["deletionTimestamp"].is_null()
+            || (is_hook(task) && stamp(task) != stamp(live))
+            || self.client.differs(&as_started(task, live, self.client.namespace)?).await?
+        {
+            return Ok(true);
+        }
+        let (then, copier) = (Inputs::of(live)?, Client { manager: COPIER, ..self.client });
+        for (id, input) in self.inputs(task) {
+            let has_changed = match (self.contents.get(&id), then.copies.get(&id)) {
+                (Some(content), Some(copy)) => copier.differs(&content.copy(&input, copy)).await?,
+                (Some(content), None) => content.changes,
+                (None, _) => {
+                    self.look_up(&input).await?.is_some_and(|now| then.has_changed(live, &input, now.as_ref()))
+                }
+            };
+            if has_changed {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn start(&self, task: &Value, live: Option<Value>) -> Result<(), HookError> {
+        let (mut task, namespace) = (task.clone(), self.client.namespace);
+        // It must not vanish before its outcome is known.
+        if let Some(spec) = task["spec"].as_object_mut() {
+            spec.remove(TTL);
+        }
+        if let Some(live) = live {
+            if !self.is_outdated(&task, &live).await? {
+                return self.apply(&[as_started(&task, &live, namespace)?]).await;
+            }
+            // Two migrations must not overlap.
+            if let Some(live) = self.wait(&task, true).await? {
+                self.remove(&live, if state(&live) == State::Unfinished { "Foreground" } else { "Background" }).await?;
+            }
+        }
+        let (mut record, mut copies) = (Inputs::default(), Vec::new());
+        for (id, input) in self.inputs(&task) {
+            if let Some(content) = self.contents.get(&id) {
+                if content.changes || !is_hook(&task) {
+                    let copy = format!("{}-input-{}", task["metadata"].text("name"), World::system().new_uid());
+                    copies.push(content.copy(&input, &copy));
+                    record.copies.insert(id, copy);
+                }
+            } else if let Some(now) = self.look_up(&input).await? {
+                record.versions.insert(id, inputs::version(now.as_ref()).to_owned());
+            } else if !is_hook(&task) {
+                errln!("{}Warning: you may not read {id}, so its changes do not rerun {}", self.prefix, name(&task));
+            }
+        }
+        let task = [record.applied_to(&task, namespace, |id, _| self.contents.get(id).is_some_and(|it| it.changes))];
+        // A task that is refused must leave no copies.
+        self.client.apply(&task, true).await?;
+        Client { manager: COPIER, ..self.client }.apply(&copies, false).await?;
+        self.apply(&task).await?;
+        let Some(live) = self.client.live(&task[0]).await? else { return Ok(()) };
+        let owner = json!({"apiVersion": live["apiVersion"], "kind": live["kind"],
+                           "name": live["metadata"]["name"], "uid": live["metadata"]["uid"]});
+        for copy in &copies {
+            self.amend(copy, json!({"metadata": {"ownerReferences": [owner]}})).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a task has finished or is gone, and returns it.
+    async fn wait(&self, task: &Value, or_idle: bool) -> Result<Option<Value>, HookError> {
+        let (deadline, mut busy) = (Instant::now() + self.timeout, Instant::now());
+        loop {
+            match self.client.live(task).await {
+                Ok(Some(live)) if state(&live) == State::Unfinished => {
+                    // Pods that cannot be listed may be running.
+                    if !(or_idle && self.client.pods(&live).await.is_ok_and(|pods| plan::is_idle(&pods))) {
+                        busy = Instant::now();
+                    } else if busy.elapsed() >= IDLE {
+                        return Ok(Some(live));
+                    }
+                }
+                Err(RemoteError::Http { .. } | RemoteError::Refused { code: 429 | 500.., .. }) => busy = Instant::now(),
+                live => return Ok(live?),
+            }
+            if busy >= deadline {
+                return Err(self.stopped(task, "is still running; repeat the command to wait for it", false));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Deletes an object, and waits until it is gone.
+    async fn remove(&self, live: &Value, propagation: &str) -> Result<(), HookError> {
+        self.client.delete(live, propagation).await?;
+        let deadline = Instant::now() + self.timeout;
+        while self.client.live(live).await?.is_some_and(|now| now["metadata"]["uid"] == live["metadata"]["uid"]) {
+            if Instant::now() >= deadline {
+                return Err(HookError::Terminating(name(live)));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    fn stopped(&self, task: &Value, outcome: &str, has_failed: bool) -> HookError {
+        let logs = format!("kubectl -n {} logs {}", namespace_of(task, self.client.namespace), name(task));
+        HookError::Stopped { task: name(task), outcome: outcome.to_owned(), logs, has_failed }
+    }
+}

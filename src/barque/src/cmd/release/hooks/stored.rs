@@ -1,0 +1,153 @@
+//! The hooks that a revision has recorded, and how `barque rollback` and `barque remove` run them.
+
+use std::time::Duration;
+
+use barque_admin::call::CallError;
+use barque_admin::remote::Remote;
+use barque_admin::routes::Route as _;
+use barque_admin::routes::releases::{GetHooks, GetRevision, Policy, RevisionId};
+use barque_api::hooks::{Hooks, Outcome, Run, accompanies};
+use barque_process::errln;
+use clap::ValueEnum;
+use serde::Deserialize;
+
+use super::client::Client;
+use super::error::HookError;
+use super::run::{Runner, report, stamped};
+
+/// What hooks need to know of a revision.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Summary {
+    /// `None` if it has no record of hooks.
+    pub hooks: Option<Vec<Run>>,
+    pub objects: Vec<Member>,
+    field_manager: String,
+    policy: Policy,
+    message: String,
+    undoes: Option<u64>,
+}
+
+#[derive(Deserialize)]
+pub struct Member {
+    pub display: String,
+    applied: bool,
+}
+
+impl Summary {
+    pub async fn read(remote: &Remote, id: &RevisionId) -> Result<Self, CallError> {
+        let RevisionId { namespace, name, revision } = id.clone();
+        if revision == 0 {
+            return Ok(Self::default());
+        }
+        let reply = remote.call(GetRevision { namespace, name, revision }).await?;
+        Self::deserialize(&reply.json).map_err(|error| remote.malformed(error))
+    }
+
+    pub fn runs(&self) -> &[Run] {
+        self.hooks.as_deref().unwrap_or_default()
+    }
+
+    /// False after a removal, or the rollback of an install. A release may consist of hooks alone.
+    pub fn is_installed(&self) -> bool {
+        self.objects.iter().any(|member| member.applied)
+            || (self.hooks.is_some() && self.undoes.is_none() && self.message != "removal")
+    }
+}
+
+fn route(id: &RevisionId) -> GetHooks {
+    GetHooks::request(id.namespace.clone(), id.name.clone(), id.revision)
+}
+
+/// A revision's hooks, and whether this user applied them.
+pub async fn read(remote: &Remote, id: &RevisionId) -> Result<(Hooks, bool), CallError> {
+    let body = remote.call(route(id)).await?.body;
+    Ok((Hooks::deserialize(&body).map_err(|error| remote.malformed(error))?, body["own"] == true))
+}
+
+/// For a dry run.
+pub fn would_run(run: &Run) -> String {
+    format!("{} would run ({})", run.name, run.phase)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Choice {
+    /// Run them, even if another user applied them.
+    Run,
+    /// Run none.
+    Skip,
+}
+
+/// The hooks around one rollback or removal.
+pub struct Stored<'a> {
+    remote: &'a Remote,
+    /// `rollback` or `delete`.
+    operation: &'static str,
+    summary: Summary,
+    /// `None` if there are none, or they are skipped.
+    hooks: Option<Hooks>,
+}
+
+impl<'a> Stored<'a> {
+    /// With the hooks of the revision `id`. Nobody has checked that their author may apply them.
+    pub async fn open(
+        remote: &'a Remote,
+        id: &RevisionId,
+        operation: &'static str,
+        choice: Option<Choice>,
+    ) -> Result<Self, HookError> {
+        let mut stored = Self { remote, operation, summary: Summary::read(remote, id).await?, hooks: None };
+        if stored.summary.hooks.is_some() && choice != Some(Choice::Skip) {
+            let (hooks, is_own) = read(remote, id).await?;
+            if !is_own && choice.is_none() && hooks.objects.iter().any(|hook| accompanies(hook, operation)) {
+                return Err(HookError::Untrusted { author: hooks.author, path: route(id).encode().target });
+            }
+            stored.hooks = Some(hooks);
+        }
+        Ok(stored)
+    }
+
+    fn runner<'b>(&'b self, hooks: &'b Hooks) -> Runner<'b> {
+        let Summary { field_manager, policy, .. } = &self.summary;
+        let client = Client { remote: self.remote, namespace: &hooks.namespace, manager: field_manager, force: false };
+        Runner::new(client, "", Duration::from_secs(policy.timeout_seconds))
+    }
+
+    fn due(&self, when: &str, revision: u64) -> Vec<Run> {
+        let hooks = self.hooks.as_ref().filter(|_| self.summary.is_installed());
+        hooks.map_or_else(Vec::new, |hooks| Run::all(&hooks.objects, &format!("{when}-{}", self.operation), revision))
+    }
+
+    pub fn has_pre_hooks(&self) -> bool {
+        !self.due("pre", 0).is_empty()
+    }
+
+    /// Runs the hooks that precede the revision after `newest`. The caller reports them once that exists.
+    pub async fn before(&self, newest: &RevisionId, dry_run: bool) -> Result<Vec<Run>, HookError> {
+        let mut runs = self.due("pre", newest.revision + 1);
+        if dry_run {
+            for run in runs.iter().chain(&self.due("post", 0)) {
+                errln!("{}", would_run(run));
+            }
+        } else if let Some(hooks) = &self.hooks {
+            self.runner(hooks).phase(&stamped(newest, &runs, &hooks.objects), &mut runs, None).await?;
+        }
+        Ok(runs)
+    }
+
+    /// Runs or skips the hooks that the new revision `id` has yet to finish.
+    pub async fn after(&self, id: &RevisionId) -> Result<(), HookError> {
+        if self.summary.hooks.is_none() {
+            return Ok(());
+        }
+        let mut runs = Summary::read(self.remote, id).await?.runs().to_vec();
+        if let Some(hooks) = &self.hooks {
+            return self.runner(hooks).finish(id, &format!("post-{}", self.operation), &runs, &hooks.objects).await;
+        }
+        runs.retain(Run::is_unfinished);
+        for run in &mut runs {
+            run.outcome = Outcome::Skipped;
+        }
+        report(self.remote, id, &runs).await
+    }
+}

@@ -1,0 +1,78 @@
+//! The record of a revision's hooks. It has a table of its own, because earlier versions rewrite a revision
+//! without the fields that they do not know.
+
+use barque_api::hooks::{Hooks, Outcome, Run};
+use barque_api::{Reason, StatusError};
+use barque_store::tables::{DecodeError, Table, registry};
+use barque_store::{Op, RequestId, Snapshot, Txn, TxnOutcome};
+
+use super::record::Release;
+use crate::pipeline::{Pipeline, RequestContext};
+
+pub(super) const HOOKS: Table<Hooks> = Table::new(registry::RELEASE_HOOKS);
+
+impl Release {
+    /// Its hooks, if it has recorded any.
+    pub fn hooks(&self, snapshot: &Snapshot) -> Result<Option<Hooks>, DecodeError> {
+        HOOKS.get(snapshot, &self.record_name())
+    }
+
+    pub(in crate::pipeline) fn put_hooks(&self, hooks: &Hooks) -> Option<Op> {
+        (!hooks.objects.is_empty() || !hooks.runs.is_empty()).then(|| HOOKS.put(&self.record_name(), hooks))
+    }
+}
+
+/// The hooks of a rollback or removal: those of an earlier revision, with a run for each of `phase`.
+pub fn inherited(mut hooks: Hooks, phase: &str, revision: u64, outcome: Outcome) -> Hooks {
+    hooks.runs = Run::all(&hooks.objects, phase, revision);
+    for run in &mut hooks.runs {
+        run.outcome = outcome;
+    }
+    hooks
+}
+
+/// The hooks of a revision that leaves them as they are.
+pub fn continued(mut hooks: Hooks) -> Hooks {
+    hooks.runs.retain(Run::is_unfinished);
+    hooks
+}
+
+/// Whether `next` needs no new revision.
+pub fn is_repeat(next: &Hooks, previous: &Hooks) -> bool {
+    next.objects == previous.objects && next.runs.iter().all(|run| previous.runs.contains(run))
+}
+
+impl Pipeline {
+    /// Records outcomes of a revision's hooks. The caller has authorized the request.
+    pub async fn report_hooks(
+        &self,
+        request: &RequestContext,
+        release: &Release,
+        runs: Vec<Run>,
+    ) -> Result<(), StatusError> {
+        let snapshot = self.store.view().snapshot();
+        let mut hooks = release.hooks(&snapshot)?.unwrap_or_default();
+        for run in runs {
+            let is_it = |known: &Run| known.phase == run.phase && known.name == run.name;
+            // Only these are not recorded with their revision. Nothing else may grow the record.
+            let is_late = matches!(run.phase.as_str(), "pre-rollback" | "pre-delete");
+            if hooks.runs.iter().any(is_it) {
+                hooks.runs.iter_mut().filter(|known| is_it(known)).for_each(|known| known.outcome = run.outcome);
+            } else if is_late && hooks.objects.iter().any(|object| run.is_of(object)) {
+                hooks.runs.push(run);
+            } else {
+                let why = format!("revision {} has no {:?} hook {:?}", release.revision, run.phase, run.name);
+                return Err(StatusError::bad_request(why));
+            }
+        }
+        hooks.runs.sort_by_key(|run| run.phase.starts_with("post-"));
+        let Some(op) = release.put_hooks(&hooks) else { return Ok(()) };
+        let preconditions = vec![HOOKS.unchanged(&snapshot, &release.record_name())];
+        let request_id = RequestId(self.world.new_request_id());
+        let txn = Txn { request_id, actor_term: None, preconditions, ops: vec![op] };
+        match self.quorum.propose(&*self.store, txn, self.timeout(request)).await? {
+            TxnOutcome::Committed { .. } => Ok(()),
+            _ => Err(StatusError::new(Reason::ServiceUnavailable, "the record of the hooks has changed; try again")),
+        }
+    }
+}
