@@ -4,6 +4,7 @@
 //! 2. One that lists names in [`ANNOTATION`] has those and no others. The more specific listing wins, and equal
 //!    ones share.
 //! 3. Any other gets a name that no namespace lists or uses, unless it is a wildcard or the cluster's own.
+//!    A wildcard that is used but not listed is a fallback, and owns no name below it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub const ACME: &str = "barque.dev/acme";
 /// Of a Service or an Ingress: names with commas, or `true` for the hosts of an Ingress's rules.
 pub const PUBLISH: &str = "barque.dev/publish";
 /// What a rule without a host routes. Listing it allows such rules, and owns nothing.
-const ANY: &str = "*";
+pub(crate) const ANY: &str = "*";
 /// Traefik writes its value into the rule that selects the host.
 const PATH_MATCHER: &str = "traefik.ingress.kubernetes.io/router.pathmatcher";
 
@@ -127,7 +128,7 @@ fn overlap(one: &str, other: &str) -> bool {
 }
 
 /// The entries of [`ANNOTATION`].
-fn entries(list: &str) -> Vec<String> {
+pub(crate) fn entries(list: &str) -> Vec<String> {
     list.split(',').map(normalized).filter(|entry| !entry.is_empty()).collect()
 }
 
@@ -173,7 +174,7 @@ impl Lists {
     }
 
     fn check(&self, name: &str, used_elsewhere: &Usage, reserved: &Reserved) -> Result<(), Refusal> {
-        let is_used = || used_elsewhere.names.iter().any(|(other, _)| overlap(other, name));
+        let is_used = || used_elsewhere.names.iter().any(|(other, _)| other == name);
         if self.is_foreign(name) {
             Err(Refusal::Foreign(name.to_owned()))
         } else if self.has(name) {

@@ -3,6 +3,7 @@
 //!
 //! The admission plugin [`PLUGIN`] applies these rules, so controllers may trust what is stored.
 
+pub mod advice;
 pub mod hosts;
 pub mod limits;
 pub mod node_labels;

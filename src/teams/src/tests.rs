@@ -4,6 +4,7 @@ use barque_api::Object;
 use barque_store::{Draft, Key, Op, Snapshot};
 use serde_json::{Value, json};
 
+use crate::advice::Advice;
 use crate::ports::Wanted;
 use crate::rights::{self, Right};
 use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review};
@@ -46,6 +47,7 @@ fn a_name_belongs_to_who_lists_it_most_specifically_or_else_uses_it_first() {
     for (name, host) in [("one", "first.test"), ("two", "*.first.test"), ("three", ""), ("early", "old.a.test")] {
         put(&mut snapshot, INGRESSES, &ingress("plain", name, host));
     }
+    put(&mut snapshot, INGRESSES, &ingress("third", "one", "served.first.test"));
     for (namespace, host, expected) in [
         ("wide", "w.a.test", "Ok"),
         ("wide", "*.deep.w.a.test", "Ok"),
@@ -66,7 +68,9 @@ fn a_name_belongs_to_who_lists_it_most_specifically_or_else_uses_it_first() {
         ("none", "free.test", "Unlisted"),
         ("other", "free.test", "Ok"),
         ("other", "first.test", "Foreign"),
-        ("other", "below.first.test", "Foreign"),
+        ("other", "below.first.test", "Ok"),
+        ("other", "served.first.test", "Foreign"),
+        ("other", "*.first.test", "Unlisted"),
         ("other", "w.a.test", "Foreign"),
         ("other", "*.free.test", "Unlisted"),
         ("other", "example.com", "Unlisted"),
@@ -185,4 +189,18 @@ fn only_what_a_write_adds_needs_a_right() {
     assert_eq!(needed(&fenced, Some(&plain)), [Right::Fencing]);
     assert_eq!(needed(&workload("fence", "/"), Some(&fenced)), [Right::Nfs]);
     assert_eq!(needed(&plain, Some(&fenced)), []);
+}
+
+#[test]
+fn advice_is_only_for_teams_and_only_what_helps() {
+    let mut snapshot = Snapshot::default();
+    annotate(&mut snapshot, "plain", json!({}));
+    let metadata = json!({"labels": {review::LABEL: "true"}, "annotations": {hosts::ANNOTATION: "a.test"}});
+    put(&mut snapshot, NAMESPACES, &object("", "shop", json!({"metadata": metadata})));
+    let (shop, needed) = (Advice::of(&snapshot, "shop"), [("limits.memory", "9Gi"), ("requests.storage", "60Gi")]);
+    assert!(shop.quota("team", needed).ends_with("team create shop --existing --memory 9Gi --storage 60Gi`"));
+    assert!(shop.host(&hosts::Refusal::NoHost).ends_with("--hosts 'a.test,*'`"));
+    assert_eq!(shop.host(&hosts::Refusal::Unlisted("it's".to_owned())), "");
+    assert_eq!(shop.quota("another", needed), "");
+    assert_eq!(Advice::of(&snapshot, "plain").quota("team", needed), "");
 }

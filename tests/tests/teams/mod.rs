@@ -1,6 +1,7 @@
 //! Teams share a cluster, as in docs/operate/teams.md.
 
 mod credentials;
+mod ordinary;
 mod walk;
 
 use barque_tests::kubeconfig::Kubeconfig;
@@ -188,6 +189,8 @@ async fn one_command_makes_a_team_that_cannot_take_from_others() {
     let shop = Client::new(&access(&cluster, "shop"));
     a_team_has_only_its_own(&cluster, &shop).await;
     a_name_is_taken_once(&cluster).await;
+    ordinary::a_refusal_names_the_flag_that_lifts_it(&cluster).await;
+    ordinary::its_administrator_gives_ci_an_account(&cluster).await;
     checklist(&cluster, "WARN", "no team's: rival").await;
     send(&shop, Method::DELETE, "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/team", &json!({})).await;
     checklist(&cluster, "FAIL", "team shop has no NetworkPolicy").await;

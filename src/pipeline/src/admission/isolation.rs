@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use barque_api::{Object, StatusError};
 use barque_store::Revision;
 use barque_store::tables::{Table, registry};
+use barque_teams::advice::Advice;
 use barque_teams::ports::Wanted;
 use barque_teams::rights::{self, GROUP, Right, VERB};
 use barque_teams::{INGRESSES, NAMESPACES, PLUGIN, Reserved, SERVICES, hosts, limits};
@@ -83,6 +84,7 @@ impl Admission for NamespaceIsolation {
             (NAMESPACES, _) => return check_namespace(request, object).map(|()| Admitted::default()),
             (_, Some(path)) => (rights::for_pod(object, old, path), Wanted::by_pod(object, old, path)),
             (SERVICES, _) => {
+                super::advice::on_load_balancer(request, object);
                 let needed = rights::adds_external_ip(object, old).then_some((Right::ExternalIps, "an external IP"));
                 (needed.into_iter().collect(), Wanted::by_service(object, old))
             }
@@ -106,10 +108,13 @@ impl Admission for NamespaceIsolation {
             ports.check_own(snapshot, &reserved).map_err(|why| refuse(&why))?;
         }
         if is_bound {
-            paths.map_err(|why| refuse(&why))?;
-            ports.check_foreign(snapshot, &reserved, namespace).map_err(|why| refuse(&why))?;
+            let advice = Advice::of(snapshot, namespace);
+            let refuse_host = |why: hosts::Refusal| refuse(&format!("{why}{}", advice.host(&why)));
+            paths.map_err(refuse_host)?;
+            let foreign = ports.check_foreign(snapshot, &reserved, namespace);
+            foreign.map_err(|why| refuse(&format!("{why}{}", advice.right(Right::AnyAddress))))?;
             if takes_names {
-                hosts::check(snapshot, &reserved, storage, object).map_err(|why| refuse(&why))?;
+                hosts::check(snapshot, &reserved, storage, object).map_err(refuse_host)?;
             }
         }
         let mut admitted = Admitted::default();

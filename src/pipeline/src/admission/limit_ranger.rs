@@ -17,7 +17,7 @@ use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
 const RANGES: &str = "limitranges";
 const CLAIMS: &str = "persistentvolumeclaims";
 /// Tells which defaults were filled in.
-const ANNOTATION: &str = "kubernetes.io/limit-ranger";
+pub(super) const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 /// See the module's documentation.
 pub(super) struct LimitRanger;

@@ -7,6 +7,7 @@
 //!
 //! Order: `pkg/kubeapiserver/options/plugins.go`.
 
+pub(crate) mod advice;
 mod certificates;
 mod events;
 mod image_policy;

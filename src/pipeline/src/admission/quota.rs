@@ -14,6 +14,7 @@ use barque_api::validation::Fields as _;
 use barque_api::world::World;
 use barque_api::{Object, StatusError};
 use barque_store::{Draft, Op, Precondition};
+use barque_teams::advice::Advice;
 use serde_json::{Value, json};
 
 use super::PODS;
@@ -128,8 +129,10 @@ impl Admission for ResourceQuota {
                 .map(|(name, _)| name.as_str())
                 .collect();
             if !exceeded.is_empty() && !is_fact {
+                let needed = exceeded.iter().map(|entry| (*entry, total(entry, delta[*entry])));
+                let advice = Advice::of(request.snapshot, &request.target.namespace).quota(name, needed);
                 return refuse(format!(
-                    "exceeded quota: {name}, requested: {}, used: {}, limited: {}",
+                    "exceeded quota: {name}, requested: {}, used: {}, limited: {}{advice}",
                     pretty(&delta, &exceeded),
                     pretty(&used, &exceeded),
                     pretty(&hard, &exceeded)

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use barque_api::validation::Fields as _;
 use barque_api::{Object, StatusError};
+use barque_teams::advice::Advice;
 use serde_json::Value;
 
 use super::{NAMESPACES, PODS, PodSecurityOptions, is_written};
@@ -214,9 +215,19 @@ impl PodSecurity {
                 .collect();
             (!texts.is_empty()).then(|| format!("PodSecurity {:?}: {}", level.to_string(), texts.join(", ")))
         };
+        let advice = || {
+            let team = Advice::of(request.snapshot, &request.target.namespace);
+            if !team.is_team() || broken(policy.enforce).is_none() {
+                String::new()
+            } else if broken(LevelVersion { level: Level::Baseline, ..policy.enforce }).is_none() {
+                team.flags("--pod-security baseline")
+            } else {
+                team.flags("--pod-security privileged") + ", which makes the team root on the nodes"
+            }
+        };
         let mut refusal = None;
         if enforced && let Some(text) = broken(policy.enforce) {
-            refusal = Some(super::forbidden(request, object, format!("violates {text}")));
+            refusal = Some(super::forbidden(request, object, format!("violates {text}{}", advice())));
         }
         if let Some(text) = broken(policy.audit) {
             notes.annotate(format!("{AUDIT}audit-violations"), format!("would violate {text}"));
@@ -225,7 +236,7 @@ impl PodSecurity {
             return Err(refusal);
         }
         if let Some(text) = broken(policy.warn) {
-            notes.warn(format!("would violate {text}"));
+            notes.warn(format!("would violate {text}{}", advice()));
         }
         Ok(())
     }

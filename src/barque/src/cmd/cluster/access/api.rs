@@ -47,6 +47,12 @@ pub enum AccessError {
     NotIssued(String),
     #[error("there is no such grant for {0:?}; see `barque cluster access list`")]
     NoGrant(String),
+    #[error("there is no account {0:?}; see `barque cluster team account list`")]
+    NoAccount(String),
+    #[error("the account {0} exists; choose another name, or run `barque cluster team account revoke {0}`")]
+    AccountExists(String),
+    #[error("{0}; a team's administrator uses `barque cluster team account` instead")]
+    NoClusterRights(String),
     #[error(
         "not revoked, because no CA of your kubeconfig signed it: {0}; see docs/operate/access.md#untrusted-grants"
     )]
@@ -96,7 +102,10 @@ pub fn ca(remote: &Remote) -> &str {
 
 /// Reads all grants, bindings and revocations.
 pub async fn inventory(remote: &Remote) -> Result<Inventory, AccessError> {
-    let revocations = remote.call(ListRevocations {}).await?.body;
+    let revocations = match remote.call(ListRevocations {}).await {
+        Err(CallError::Refused { code: 403, message, .. }) => return Err(AccessError::NoClusterRights(message)),
+        reply => reply?.body,
+    };
     let mut inventory = Inventory { grants: Vec::new(), bindings: Vec::new(), revocations };
     let records = send(remote, Method::GET, &format!("{RECORDS}?labelSelector={LABEL}"), None).await?;
     for record in records.list("items") {

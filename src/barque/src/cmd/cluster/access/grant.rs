@@ -72,12 +72,9 @@ impl GrantArgs {
         }
     }
 
-    /// Finds a bad path before anything changes, and leaves no file that would block another run.
+    /// See [`free_path`].
     pub fn check_file(&self) -> Result<PathBuf, AccessError> {
-        let file = self.to.clone().unwrap_or_else(|| PathBuf::from(format!("{}.kubeconfig", self.name)));
-        create_empty(&file)?;
-        files::remove(&file)?;
-        Ok(file)
+        free_path(&self.name, self.to.clone())
     }
 }
 
@@ -120,14 +117,9 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
     let store = async {
         api::create(remote, RECORDS, &record).await?;
         api::create(remote, &bindings, &binding).await?;
-        create_empty(&file)?;
-        // kubectl does not fall back, so it gets a server that responds.
-        let server = remote.responder();
-        let known = std::iter::once(remote.server()).chain(remote.fallbacks().iter().map(String::as_str));
-        let others: Vec<String> = known.filter(|url| *url != server).map(str::to_owned).collect();
-        let kubeconfig = template.render(server, &others, &name, namespace, &grant.certificate, &key);
-        files::write_secret(&file, kubeconfig.as_bytes()).inspect_err(|_| drop(files::remove(&file)))?;
-        Ok::<(), AccessError>(())
+        write(remote, &file, |server, others| {
+            template.render(server, others, &name, namespace, &grant.certificate, &key)
+        })
     };
     if let Err(error) = store.await {
         if api::delete(remote, &bindings, &id).await.is_err() || api::delete(remote, RECORDS, &id).await.is_err() {
@@ -146,6 +138,25 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
         &result,
         format!("{name} has the role {} {scope} until {expires}\nwrote {file} for {server}", role.name),
     );
+    Ok(())
+}
+
+/// Finds a bad path before anything changes, and leaves no file that would block another run.
+pub fn free_path(user: &str, to: Option<PathBuf>) -> Result<PathBuf, AccessError> {
+    let file = to.unwrap_or_else(|| PathBuf::from(format!("{user}.kubeconfig")));
+    create_empty(&file)?;
+    files::remove(&file)?;
+    Ok(file)
+}
+
+/// Creates a kubeconfig. `render` gets its server and the other masters.
+pub fn write(remote: &Remote, file: &Path, render: impl FnOnce(&str, &[String]) -> String) -> Result<(), AccessError> {
+    create_empty(file)?;
+    // kubectl does not fall back, so it gets a server that responds.
+    let server = remote.responder();
+    let known = std::iter::once(remote.server()).chain(remote.fallbacks().iter().map(String::as_str));
+    let others: Vec<String> = known.filter(|url| *url != server).map(str::to_owned).collect();
+    files::write_secret(file, render(server, &others).as_bytes()).inspect_err(|_| drop(files::remove(file)))?;
     Ok(())
 }
 

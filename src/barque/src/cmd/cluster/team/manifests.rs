@@ -1,14 +1,24 @@
 //! The objects of a team. Pure.
 
+use barque_api::quantity::Quantity;
+use barque_teams::advice::PRIORITY_QUOTA;
 use barque_teams::review::NAME;
 use barque_teams::rights::{GROUP, Right, VERB};
-use barque_teams::{hosts, review};
+use barque_teams::{hosts, limits, review};
 use serde_json::{Value, json};
 
+use super::settings::Settings;
+
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+const WARN: &str = "pod-security.kubernetes.io/warn";
+const CPU: &str = "requests.cpu";
+const MEMORY: &str = "limits.memory";
+const STORAGE: &str = "requests.storage";
+const BALANCERS: &str = "services.loadbalancers";
+const NODE_PORTS: &str = "services.nodeports";
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// A LoadBalancer Service has a node port for each of its ports.
-const NODE_PORTS_PER_BALANCER: u32 = 4;
+const NODE_PORTS_PER_BALANCER: i64 = 4;
 /// The kinds that the role `admin` can create, which all take room in the datastore.
 const COUNTS: [(&str, u32); 22] = [
     ("pods", 100),
@@ -35,101 +45,156 @@ const COUNTS: [(&str, u32); 22] = [
     ("resourceclaimtemplates.resource.k8s.io", 50),
 ];
 
-pub struct Team<'a> {
-    pub name: &'a str,
-    pub hosts: Vec<String>,
-    pub cpu: String,
-    pub memory: String,
-    pub storage: String,
-    /// `None` leaves them as they are.
-    pub load_balancers: Option<u16>,
-    pub pod_security: String,
-    /// The present quota, of which an administrator may have changed any entry.
-    pub hard: Value,
+/// What the cluster has of a team, which an administrator may have edited. A missing object is null.
+#[derive(Default)]
+pub struct Present {
+    pub namespace: Value,
+    pub quota: Value,
+    pub priority_quota: Value,
+    pub limit_range: Value,
+    pub policy: Value,
 }
 
-impl<'a> Team<'a> {
-    /// The settings that a namespace and its quota have, and the defaults for the rest. Either may be null.
-    pub fn read(name: &'a str, namespace: &Value, quota: &Value) -> Self {
-        let hard = |key: &str, default: &str| quota["spec"]["hard"][key].as_str().unwrap_or(default).to_owned();
-        let listed = namespace["metadata"]["annotations"][hosts::ANNOTATION].as_str().unwrap_or_default();
-        let is_restricted = namespace["metadata"]["labels"][ENFORCE] == "restricted";
-        Self {
-            name,
-            hosts: listed.split(',').map(str::trim).filter(|host| !host.is_empty()).map(str::to_owned).collect(),
-            cpu: hard("requests.cpu", "4"),
-            memory: hard("limits.memory", "8Gi"),
-            storage: hard("requests.storage", "50Gi"),
-            load_balancers: None,
-            hard: quota["spec"]["hard"].clone(),
-            pod_security: if is_restricted { "restricted" } else { "baseline" }.to_owned(),
-        }
+impl Present {
+    pub fn is_team(&self) -> bool {
+        self.namespace["metadata"]["labels"].get(review::LABEL).is_some()
     }
 
+    fn keeps(&self, object: &Value) -> bool {
+        self.is_team() && !object.is_null()
+    }
+}
+
+/// Each setting comes from its flag, or else from what is present, or else from the defaults.
+pub struct Team<'a> {
+    pub name: &'a str,
+    pub settings: &'a Settings,
+    pub present: &'a Present,
+}
+
+impl Team<'_> {
     pub fn summary(&self) -> String {
-        let Self { name, hosts, cpu, memory, storage, pod_security, .. } = self;
-        let quota = self.quota();
-        let balancers = quota["services.loadbalancers"].as_str().unwrap_or("?");
+        let (name, hosts, pod_security, quota) = (self.name, self.hosts(), self.pod_security(), self.quota());
+        let [cpu, memory, storage, balancers, node_ports] =
+            [CPU, MEMORY, STORAGE, BALANCERS, NODE_PORTS].map(|key| quota[key].as_str().unwrap_or("unlimited"));
         format!(
             "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, {balancers} load balancers, \
-             Pod Security {pod_security}, hosts: {}",
+             Pod Security {pod_security}, hosts: {}\nnode ports: {node_ports}",
             if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
         )
     }
 
+    /// Those to apply.
     pub fn objects(&self) -> Vec<Value> {
-        let labels = json!({review::LABEL: "true", ENFORCE: self.pod_security, "pod-security.kubernetes.io/warn": self.pod_security});
-        let metadata =
-            json!({"name": self.name, "labels": labels, "annotations": {hosts::ANNOTATION: self.hosts.join(",")}});
+        let (settings, present) = (self.settings, self.present);
         let object = |version: &str, kind: &str, name: &str, spec: Value| json!({"apiVersion": version, "kind": kind, "metadata": {"name": name, "namespace": self.name}, "spec": spec});
-        // Such a Pod would preempt those of other teams.
-        let critical = json!({"scopeName": "PriorityClass", "operator": "In", "values": ["system-cluster-critical", "system-node-critical"]});
-        let no_critical = json!({"hard": {"pods": "0"}, "scopeSelector": {"matchExpressions": [critical]}});
-        let defaults = json!({"type": "Container", "default": {"memory": "512Mi"}, "defaultRequest": {"cpu": "100m", "memory": "128Mi"}});
-        let proxy = json!({
-            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}},
-            "podSelector": {"matchLabels": {"app.kubernetes.io/name": "traefik"}},
-        });
-        // Policies add up, so this one would open the networks of a Compose project.
-        let unconfined = json!({"matchExpressions": [{"key": barque_compose::CONFINED, "operator": "DoesNotExist"}]});
-        let policy = json!({"podSelector": unconfined, "policyTypes": ["Ingress"], "ingress": [{"from": [{"podSelector": {}}, proxy]}]});
-        vec![
-            json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}),
-            object("v1", "ResourceQuota", NAME, json!({"hard": self.quota()})),
-            object("v1", "ResourceQuota", "team-priority", no_critical),
-            object("v1", "LimitRange", NAME, json!({"limits": [defaults]})),
-            object("networking.k8s.io/v1", "NetworkPolicy", NAME, policy),
-        ]
+        let policy = |name: &str, pods: Value, rule: Value| {
+            let spec = json!({"podSelector": pods, "policyTypes": ["Ingress"], "ingress": [rule]});
+            object("networking.k8s.io/v1", "NetworkPolicy", name, spec)
+        };
+        let mut objects = vec![self.namespace(), object("v1", "ResourceQuota", NAME, json!({"hard": self.quota()}))];
+        if settings.critical_pods.is_some() || !present.keeps(&present.priority_quota) {
+            // Such a Pod would preempt those of other teams.
+            let critical = json!({"scopeName": "PriorityClass", "operator": "In", "values": ["system-cluster-critical", "system-node-critical"]});
+            let pods = settings.critical_pods.unwrap_or(0).to_string();
+            let spec = json!({"hard": {"pods": pods}, "scopeSelector": {"matchExpressions": [critical]}});
+            objects.push(object("v1", "ResourceQuota", PRIORITY_QUOTA, spec));
+        }
+        if settings.default_memory.is_some() || !present.keeps(&present.limit_range) {
+            objects.push(object("v1", "LimitRange", NAME, json!({"limits": self.limits()})));
+        }
+        if !present.keeps(&present.policy) {
+            let proxy = json!({
+                "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}},
+                "podSelector": {"matchLabels": {"app.kubernetes.io/name": "traefik"}},
+            });
+            // Policies add up, so this one would open the networks of a Compose project.
+            let unconfined =
+                json!({"matchExpressions": [{"key": barque_compose::CONFINED, "operator": "DoesNotExist"}]});
+            objects.push(policy(NAME, unconfined, json!({"from": [{"podSelector": {}}, proxy]})));
+        }
+        if !present.is_team() {
+            // For other ingress controllers than Traefik. cert-manager's solver serves only a public token.
+            let solver = json!({"matchLabels": {"acme.cert-manager.io/http01-solver": "true"}});
+            objects.push(policy("team-acme-solver", solver, json!({"ports": [{"port": 8089, "protocol": "TCP"}]})));
+        }
+        objects
+    }
+
+    pub fn pod_security(&self) -> &str {
+        let level = self.present.namespace["metadata"]["labels"][ENFORCE].as_str();
+        let kept = level.filter(|level| self.present.is_team() || *level == "restricted");
+        self.settings.pod_security.as_deref().or(kept).unwrap_or("baseline")
+    }
+
+    fn annotation(&self, key: &str) -> Option<&str> {
+        self.present.namespace["metadata"]["annotations"][key].as_str()
+    }
+
+    fn hosts(&self) -> Vec<String> {
+        self.settings.hosts.clone().unwrap_or_else(|| {
+            let listed = self.annotation(hosts::ANNOTATION).unwrap_or_default();
+            listed.split(',').map(str::trim).filter(|host| !host.is_empty()).map(str::to_owned).collect()
+        })
+    }
+
+    fn namespace(&self) -> Value {
+        let (level, warn) = (self.pod_security(), &self.present.namespace["metadata"]["labels"][WARN]);
+        let warn = warn.as_str().filter(|_| self.present.is_team() && self.settings.pod_security.is_none());
+        let labels = json!({review::LABEL: "true", ENFORCE: level, WARN: warn.unwrap_or(level)});
+        let mut annotations = json!({hosts::ANNOTATION: self.hosts().join(",")});
+        let named = self.settings.max_hosts.map(|most| most.to_string());
+        if let Some(most) = named.as_deref().or_else(|| self.annotation(limits::HOSTS.annotation)) {
+            annotations[limits::HOSTS.annotation] = json!(most);
+        }
+        let metadata = json!({"name": self.name, "labels": labels, "annotations": annotations});
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+    }
+
+    fn limits(&self) -> Vec<Value> {
+        let kept = self.present.limit_range["spec"]["limits"].as_array().filter(|_| self.present.is_team());
+        let mut all = kept.cloned().unwrap_or_default();
+        let memory = self.settings.default_memory.as_deref().unwrap_or("512Mi");
+        match all.iter().position(|limit| limit["type"] == "Container") {
+            Some(index) => all[index]["default"]["memory"] = json!(memory),
+            None => all.push(json!({"type": "Container", "default": {"memory": memory}, "defaultRequest": {"cpu": "100m", "memory": "128Mi"}})),
+        }
+        all
     }
 
     fn quota(&self) -> Value {
-        let mut hard = json!({"services.loadbalancers": "0", "services.nodeports": "0"});
-        for (resource, count) in COUNTS {
-            hard[format!("count/{resource}")] = json!(count.to_string());
+        let (settings, present) = (self.settings, self.present);
+        let mut hard = json!({});
+        if !present.keeps(&present.quota) {
+            // A team that has lost its quota may have had no ports. Each HTTP-01 challenge takes a node port.
+            let (balancers, node_ports) = if present.is_team() { ("0", "0") } else { ("5", "30") };
+            hard = json!({CPU: "4", MEMORY: "8Gi", STORAGE: "50Gi", BALANCERS: balancers, NODE_PORTS: node_ports});
+            for (resource, count) in COUNTS {
+                hard[format!("count/{resource}")] = json!(count.to_string());
+            }
         }
-        for (resource, limit) in self.hard.as_object().into_iter().flatten() {
+        for (resource, limit) in present.quota["spec"]["hard"].as_object().into_iter().flatten() {
             hard[resource] = limit.clone();
         }
-        (hard["requests.cpu"], hard["limits.memory"]) = (json!(self.cpu), json!(self.memory));
-        hard["requests.storage"] = json!(self.storage);
-        if let Some(balancers) = self.load_balancers.map(u32::from) {
-            hard["services.loadbalancers"] = json!(balancers.to_string());
-            hard["services.nodeports"] = json!((balancers * NODE_PORTS_PER_BALANCER).to_string());
+        let count = |key: &str| Some(Quantity::from_json(hard.get(key)?).ok()?.value());
+        let implied = settings.load_balancers.zip(count(NODE_PORTS)).map(|(balancers, ports)| {
+            // Node ports that came only with load balancers go with them.
+            let were_implied = count(BALANCERS).and_then(|it| it.checked_mul(NODE_PORTS_PER_BALANCER)) == Some(ports);
+            (i64::from(balancers) * NODE_PORTS_PER_BALANCER).max(if were_implied { 0 } else { ports })
+        });
+        let named = [
+            (CPU, settings.cpu.clone()),
+            (MEMORY, settings.memory.clone()),
+            (STORAGE, settings.storage.clone()),
+            (BALANCERS, settings.load_balancers.map(|most| most.to_string())),
+            (NODE_PORTS, settings.node_ports.map(i64::from).or(implied).map(|most| most.to_string())),
+        ];
+        let named = named.into_iter().filter_map(|(resource, limit)| Some((resource.to_owned(), limit?)));
+        for (resource, limit) in named.chain(settings.quota.iter().cloned()) {
+            hard[resource] = json!(limit);
         }
         hard
     }
-}
-
-/// The path of one of a team's objects, if no flag has a say in it.
-pub fn path_of_fixed(object: &Value) -> Option<String> {
-    let (namespace, name) = (object["metadata"]["namespace"].as_str()?, object["metadata"]["name"].as_str()?);
-    let (group, resource) = match object["kind"].as_str()? {
-        "ResourceQuota" if name != NAME => ("api/v1", "resourcequotas"),
-        "LimitRange" => ("api/v1", "limitranges"),
-        "NetworkPolicy" => ("apis/networking.k8s.io/v1", "networkpolicies"),
-        _ => return None,
-    };
-    Some(format!("/{group}/namespaces/{namespace}/{resource}/{name}"))
 }
 
 pub fn grant_name(right: Right) -> String {
@@ -159,4 +224,48 @@ pub fn has_any(role: &Value, rights: &[Right]) -> bool {
             && covers(&rule["verbs"], VERB)
             && rights.iter().any(|right| covers(&rule["resources"], right.resource()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::*;
+
+    fn objects(flags: &str, present: &Present) -> Vec<Value> {
+        let command = Settings::augment_args(Command::new("create").no_binary_name(true));
+        let settings = Settings::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace()).unwrap());
+        Team { name: "shop", settings: &settings.unwrap(), present }.objects()
+    }
+
+    fn created(flags: &str) -> Present {
+        let all: [Value; 6] = objects(flags, &Present::default()).try_into().unwrap();
+        let [namespace, quota, priority_quota, limit_range, policy, _] = all;
+        Present { namespace, quota, priority_quota, limit_range, policy }
+    }
+
+    #[test]
+    fn a_team_changes_only_where_a_flag_says_so() {
+        let mut team = created("--load-balancers 0 --node-ports 0 --pod-security privileged --max-hosts 7");
+        team.quota["spec"]["hard"].as_object_mut().unwrap().remove(MEMORY);
+        team.namespace["metadata"]["labels"][WARN] = json!("restricted");
+        team.limit_range["spec"]["limits"][0]["max"] = json!({"cpu": "2"});
+        assert_eq!(objects("", &team), [team.namespace.clone(), team.quota.clone()]);
+        let changed = objects("--default-memory 1Gi", &team);
+        team.limit_range["spec"]["limits"][0]["default"]["memory"] = json!("1Gi");
+        assert_eq!(changed[2], team.limit_range);
+        team.quota = Value::Null;
+        assert_eq!(objects("", &team)[1]["spec"]["hard"][BALANCERS], "0");
+    }
+
+    #[test]
+    fn load_balancers_bring_node_ports_and_take_only_those_away() {
+        for (before, flags, expected) in [
+            ("", "--load-balancers 0", "30"),
+            ("", "--load-balancers 10", "40"),
+            ("--load-balancers 2 --node-ports 8", "--load-balancers 0", "0"),
+        ] {
+            assert_eq!(objects(flags, &created(before))[1]["spec"]["hard"][NODE_PORTS], expected, "{before} {flags}");
+        }
+    }
 }

@@ -1,7 +1,9 @@
 //! `barque cluster team`: namespaces for people who do not administer the cluster. The commands write ordinary
 //! objects with the caller's own rights.
 
+mod account;
 mod manifests;
+mod settings;
 
 use std::path::PathBuf;
 
@@ -9,14 +11,17 @@ use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::routes::GetSurvival;
 use barque_admin::routes::releases::Apply;
-use barque_api::quantity::Quantity;
+use barque_teams::PLUGIN;
+use barque_teams::advice::PRIORITY_QUOTA;
+use barque_teams::review::NAME;
 use barque_teams::rights::Right;
-use barque_teams::{PLUGIN, hosts, review};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use self::manifests::Team;
+use self::account::AccountArgs;
+use self::manifests::{Present, Team};
+use self::settings::Settings;
 use super::access::api::{self, AccessError, RBAC};
 use super::access::grant::{self, GrantArgs};
 use super::access::input::{self, RoleName};
@@ -33,6 +38,8 @@ pub enum TeamAction {
     Allow(RightsArgs),
     /// Take such rights back. What already uses them stays.
     Deny(RightsArgs),
+    /// Give CI or another program a kubeconfig for one namespace. Needs only the role admin there.
+    Account(AccountArgs),
 }
 
 /// Options of `barque cluster team create`.
@@ -41,25 +48,9 @@ pub struct CreateArgs {
     /// The name of the namespace, and of the kubeconfig's user.
     #[arg(value_parser = name)]
     name: String,
-    /// The host names that it may route, publish and get certificates for, such as shop.example.com,*.shop.example.com.
-    #[arg(long, value_delimiter = ',', value_name = "HOST", value_parser = host)]
-    hosts: Option<Vec<String>>,
-    /// The CPUs that its Pods may request together; 4 for a new team.
-    #[arg(long, value_parser = quantity)]
-    cpu: Option<String>,
-    /// The sum of its Pods' memory limits; 8Gi for a new team.
-    #[arg(long, value_parser = quantity)]
-    memory: Option<String>,
-    /// The sum of its claims' sizes; 50Gi for a new team.
-    #[arg(long, value_parser = quantity)]
-    storage: Option<String>,
-    /// How many LoadBalancer Services it may have; none for a new team.
-    #[arg(long, value_name = "COUNT")]
-    load_balancers: Option<u16>,
-    /// The Pod Security level to enforce; baseline for a new team.
-    #[arg(long, value_parser = ["baseline", "restricted"])]
-    pod_security: Option<String>,
-    /// The role of the kubeconfig.
+    #[command(flatten)]
+    settings: Settings,
+    /// The role of the kubeconfig. Only admin can create accounts, Roles and RoleBindings.
     #[arg(long, default_value = "edit", value_parser = ["edit", "admin"])]
     role: String,
     /// How long the kubeconfig is valid, from 10m to 365d.
@@ -123,16 +114,6 @@ fn name(text: &str) -> Result<String, String> {
     input::namespace(text)
 }
 
-fn host(text: &str) -> Result<String, &'static str> {
-    let host = text.trim().to_ascii_lowercase();
-    if hosts::is_pattern(&host) { Ok(host) } else { Err("expected a host name, or a wildcard such as *.example.com") }
-}
-
-fn quantity(text: &str) -> Result<String, &'static str> {
-    let is_valid = Quantity::from_json(&json!(text)).is_ok_and(|quantity| quantity.signum() >= 0);
-    if is_valid { Ok(text.to_owned()) } else { Err("expected a quantity such as 2, 500m or 8Gi") }
-}
-
 fn right() -> impl TypedValueParser<Value = Right> {
     let find = |name: String| Right::OF_NAMESPACE.into_iter().find(|right| right.resource() == name).ok_or("unknown");
     PossibleValuesParser::new(Right::OF_NAMESPACE.map(Right::resource)).try_map(find)
@@ -145,6 +126,7 @@ pub async fn run(connection: RemoteArgs, action: TeamAction, output: Output) -> 
         TeamAction::Create(args) => create(&remote, &connection, *args, output).await,
         TeamAction::Allow(args) => change_rights(&remote, &args, true, output).await,
         TeamAction::Deny(args) => change_rights(&remote, &args, false, output).await,
+        TeamAction::Account(args) => Ok(account::run(&remote, &connection, args, output).await?),
     }
 }
 
@@ -161,40 +143,10 @@ async fn apply(remote: &Remote, objects: Vec<Value>) -> Result<(), CallError> {
 }
 
 async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, output: Output) -> Result<(), TeamError> {
-    let CreateArgs {
-        name,
-        hosts,
-        cpu,
-        memory,
-        storage,
-        load_balancers,
-        pod_security,
-        role,
-        ttl,
-        to,
-        existing,
-        dry_run,
-    } = args;
-    let path = format!("/api/v1/namespaces/{name}");
-    let found = if dry_run && !existing { None } else { api::find(remote, &path).await? };
-    let quota = match found {
-        Some(_) => api::find(remote, &format!("{path}/resourcequotas/{}", review::NAME)).await?,
-        None => None,
-    };
-    let present = Team::read(&name, found.as_ref().unwrap_or(&Value::Null), &quota.unwrap_or_default());
-    let team = Team {
-        name: &name,
-        hosts: hosts.unwrap_or(present.hosts),
-        cpu: cpu.unwrap_or(present.cpu),
-        memory: memory.unwrap_or(present.memory),
-        storage: storage.unwrap_or(present.storage),
-        load_balancers,
-        pod_security: pod_security.unwrap_or(present.pod_security),
-        hard: present.hard,
-    };
-    let is_team = found.as_ref().is_some_and(|namespace| namespace["metadata"]["labels"].get(review::LABEL).is_some());
+    let CreateArgs { name, settings, role, ttl, to, existing, dry_run } = args;
+    let present = if dry_run && !existing { Present::default() } else { read(remote, &name).await? };
+    let team = Team { name: &name, settings: &settings, present: &present };
     let (summary, objects) = (team.summary(), team.objects());
-    let objects = if is_team { without_present(remote, objects).await? } else { objects };
     if dry_run {
         let documents: Vec<String> = objects.iter().map(barque_api::yaml::encode_yaml).collect();
         output
@@ -205,11 +157,17 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
         return Err(TeamError::NoIsolation);
     }
 
-    if found.is_some() && !existing {
+    if !present.namespace.is_null() && !existing {
         return Err(TeamError::Exists(name));
     }
+    if team.pod_security() == "privileged" {
+        barque_process::errln!("Warning: the team can be root on the nodes; --pod-security baseline forbids that");
+    }
     // A team that only gets other settings has its kubeconfigs.
-    if to.is_none() && is_team {
+    if to.is_none() && present.is_team() {
+        if role == "admin" {
+            barque_process::errln!("Warning: existing kubeconfigs keep their role; pass --to FILE for a new one");
+        }
         apply(remote, objects).await?;
         output.print(&json!({"name": name, "namespace": name}), summary);
         return Ok(());
@@ -222,16 +180,16 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
     grant::run(remote, connection, grant, output).await.map_err(|source| TeamError::NoKubeconfig { name, role, source })
 }
 
-/// An administrator may have adapted a team's objects, so those without flags are written only if they are missing.
-async fn without_present(remote: &Remote, objects: Vec<Value>) -> Result<Vec<Value>, TeamError> {
-    let mut wanted = Vec::new();
-    for object in objects {
-        match manifests::path_of_fixed(&object) {
-            Some(path) if api::find(remote, &path).await?.is_some() => {}
-            _ => wanted.push(object),
-        }
-    }
-    Ok(wanted)
+async fn read(remote: &Remote, name: &str) -> Result<Present, CallError> {
+    let find = |path: String| async move { api::find(remote, &path).await.map(Option::unwrap_or_default) };
+    let path = format!("/api/v1/namespaces/{name}");
+    Ok(Present {
+        namespace: find(path.clone()).await?,
+        quota: find(format!("{path}/resourcequotas/{NAME}")).await?,
+        priority_quota: find(format!("{path}/resourcequotas/{PRIORITY_QUOTA}")).await?,
+        limit_range: find(format!("{path}/limitranges/{NAME}")).await?,
+        policy: find(format!("/apis/networking.k8s.io/v1/namespaces/{name}/networkpolicies/{NAME}")).await?,
+    })
 }
 
 async fn change_rights(remote: &Remote, args: &RightsArgs, is_allowed: bool, output: Output) -> Result<(), TeamError> {
