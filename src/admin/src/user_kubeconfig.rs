@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::context::ContextError;
 use crate::document::masters_extension;
@@ -37,6 +37,24 @@ impl Template {
         certificate: &str,
         key: &str,
     ) -> String {
+        let credentials =
+            json!({"client-certificate-data": STANDARD.encode(certificate), "client-key-data": STANDARD.encode(key)});
+        self.document(server, masters, user, namespace, &credentials)
+    }
+
+    /// As [`Template::render`], with a bearer token.
+    pub fn render_token(&self, server: &str, masters: &[String], user: &str, namespace: &str, token: &str) -> String {
+        self.document(server, masters, user, Some(namespace), &json!({"token": token}))
+    }
+
+    fn document(
+        &self,
+        server: &str,
+        masters: &[String],
+        user: &str,
+        namespace: Option<&str>,
+        credentials: &Value,
+    ) -> String {
         let mut cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(&self.ca)});
         if let Some(name) = &self.server_name {
             cluster["tls-server-name"] = json!(name);
@@ -46,8 +64,6 @@ impl Template {
         }
         let name = format!("{user}@barque");
         let context = json!({"cluster": "barque", "user": name, "namespace": namespace.unwrap_or("default")});
-        let credentials =
-            json!({"client-certificate-data": STANDARD.encode(certificate), "client-key-data": STANDARD.encode(key)});
         let config = json!({
             "apiVersion": "v1",
             "kind": "Config",

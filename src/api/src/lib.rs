@@ -12,6 +12,7 @@ pub mod cron;
 mod decoders_tests;
 pub mod discovery;
 pub mod fencing;
+pub mod hooks;
 pub mod iscsi;
 pub mod kinds;
 pub mod machine;

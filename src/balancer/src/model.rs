@@ -118,10 +118,12 @@ pub struct Request {
     pub shown: Vec<IpAddr>,
     pub holder: Option<Holder>,
     pub granted: Vec<Port>,
+    /// It is a team's, so it does not get Traefik's ports even while Traefik's Service lacks them.
+    pub yields_to_traefik: bool,
 }
 
 impl Request {
-    /// `local` is left for the caller to fill.
+    /// `local` and `yields_to_traefik` are left for the caller to fill.
     pub fn of(name: String, service: &Service) -> Self {
         let spec = service.spec.clone().unwrap_or_default();
         let annotation = |key: &str| service.metadata.annotations.as_ref()?.get(key).cloned();
@@ -137,6 +139,7 @@ impl Request {
             local: (spec.external_traffic_policy.as_deref() == Some("Local")).then(BTreeMap::new),
             shown: shown_addresses(service),
             holder: Holder::of(service),
+            yields_to_traefik: false,
             granted: granted_ports(service).unwrap_or_default(),
         }
     }

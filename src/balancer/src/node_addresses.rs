@@ -42,6 +42,9 @@ impl<'a> Ports<'a> {
         if node_ports.as_ref().is_some_and(|it| it.contains(&port.1)) && !request.node_ports.contains(&port.1.into()) {
             return Some("the node port range".to_owned());
         }
+        if request.yields_to_traefik && matches!(port, (Protocol::Tcp, 80 | 443)) && !self.owners.contains_key(&port) {
+            return Some("the ingress controller".to_owned());
+        }
         let owner = self.owners.get(&port).filter(|owner| **owner != request.name);
         used_ports.get(&port).cloned().or_else(|| owner.map(|owner| format!("Service {owner}")))
     }

@@ -222,3 +222,11 @@ fn a_forecast_names_who_has_a_port_and_a_free_one() {
     assert!(taken(&pooled, service("a/old")).is_empty());
     assert!(forecast(&cluster(0, json!([])), vec![service("a/old")]).is_empty());
 }
+
+#[test]
+fn a_team_gains_no_port_of_traefik() {
+    let (cluster, team) = (cluster(1, json!([])), Request { yields_to_traefik: true, ..service("team") });
+    let waiting = (team.clone(), "pending; Port 80/TCP is used by the ingress controller");
+    check(&cluster, &[waiting, (service("traefik"), "[10.0.0.1]; ok")]);
+    check(&cluster, &[(Request { granted: vec![(Tcp, 80)], ..team }, "[10.0.0.1]; ok")]);
+}

@@ -24,20 +24,26 @@ pub fn is_compose(document: &Value) -> bool {
     !has("kind") && !has("apiVersion") && ["services", "include", "volumes", "secrets", "configs"].into_iter().any(has)
 }
 
-pub fn load(input: &Input, files: &dyn Files, log: &Log) -> Result<(Value, Variables), Error> {
-    let reader = Reader::new(files, log);
-    let mut variables = read_variables(&input.env_files, Path::new(".env"), &input.environment, &reader)?;
+/// The documents as they are written, and the variables with the project's name.
+pub fn open(input: &Input, reader: &Reader<'_>) -> Result<(Vec<Document>, Variables), Error> {
+    let mut variables = read_variables(&input.env_files, Path::new(".env"), &input.environment, reader)?;
     let mut documents = Vec::new();
     for (name, text) in &input.sources {
         documents.extend(Document::parse(name, text)?);
     }
     if variables.get(PROJECT_NAME).is_none_or(String::is_empty) {
         let name = match documents.iter().rev().find_map(|document| document.value["name"].as_str()) {
-            Some(name) => Interpolator { scopes: &[&variables], log }.text(name, "name")?,
+            Some(name) => Interpolator { scopes: &[&variables], log: reader.log }.text(name, "name")?,
             None => input.directory_name.to_lowercase(),
         };
         variables.insert(PROJECT_NAME.to_owned(), name);
     }
+    Ok((documents, variables))
+}
+
+pub fn load(input: &Input, files: &dyn Files, log: &Log) -> Result<(Value, Variables), Error> {
+    let reader = Reader::new(files, log);
+    let (documents, variables) = open(input, &reader)?;
     let merged = project(documents, paths::ROOT, &variables, &reader, 0)?;
     if merged["services"].as_object().is_none_or(Map::is_empty) {
         return Err(Error::new("services", "expected a mapping with at least one service"));
@@ -46,7 +52,7 @@ pub fn load(input: &Input, files: &dyn Files, log: &Log) -> Result<(Value, Varia
 }
 
 /// The variables of `env_files`, or without any those of `default`. The `outer` ones win.
-fn read_variables(
+pub fn read_variables(
     env_files: &[PathBuf],
     default: &Path,
     outer: &Variables,

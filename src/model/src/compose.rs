@@ -2,8 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Label of a node whose agent acts on all that this module names.
+/// Label of a node whose agent acts on all that this module names, except [`ONE_OFF`].
 pub const NODE_LABEL: &str = "barque.dev/compose-images";
+/// Annotation of a Pod of `barque run`: the container whose streams the agent holds from its start for the first
+/// client that attaches. Also the label of such Pods, and of the nodes whose agent does that.
+pub const ONE_OFF: &str = "barque.dev/one-off";
 /// Annotation of a Pod whose images are pulled and described, but never run.
 pub const INSPECT: &str = "barque.dev/inspect-image";
 /// The reason for which such a Pod's container waits. The message is an [`Image`] as JSON.

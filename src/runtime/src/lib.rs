@@ -10,6 +10,7 @@ pub mod duty;
 pub mod epoch;
 pub mod events;
 pub mod fencing;
+pub mod forecast;
 pub mod index;
 pub mod liveness;
 pub mod loops;

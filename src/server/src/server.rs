@@ -277,6 +277,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
     pipeline.reserve(duties::reserved(balancers.clone()));
+    if !switched_off(&config.duties)?.contains("service-lb-controller") {
+        pipeline.forecast_with(balancers.forecaster());
+    }
     all.push(Arc::new(balancers));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;

@@ -22,6 +22,18 @@ async fn a_compose_application_runs() {
         })
         .await;
     }
+    let blog = async |ports: &str, flags: &str| {
+        let service = "image: barque-test/busybox:1, command: httpd -f";
+        let file = format!("{{name: blog, services: {{web: {{{service}, ports: [{ports}]}}}}}}");
+        hosts.sh("h1", &format!("echo '{file}' | '{}' apply -f - {flags}", process::barque().display())).await
+    };
+    for flags in ["--dry-run", ""] {
+        let refusal = blog(r#""8080:80", "22:22""#, flags).await.fails();
+        for words in ["8080/TCP is used by Service shop/web-published", "22/TCP is used by the machines", "8081:80"] {
+            assert!(refusal.contains(words), "{refusal}");
+        }
+    }
+    assert!(blog(r#""8081:80""#, "--wait --stable-for 0s").await.ok().contains("namespace/blog created"));
     eventually("both replicas are healthy", || async {
         let status = hosts.get("/apis/apps/v1/namespaces/shop/deployments/web").await?["status"].take();
         if status["updatedReplicas"] == 2 && status["readyReplicas"] == 2 { Ok(()) } else { Err(status.to_string()) }

@@ -2,6 +2,7 @@
 
 use barque_tests::hosts::Role::{Master, Node};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
+use barque_tests::kubectl::Output;
 use barque_tests::wait::eventually_by_command;
 use barque_tests::{data, eventually};
 use serde_json::Value;
@@ -37,6 +38,38 @@ async fn status(hosts: &Hosts, service: &str, state: &str) -> Value {
         if status["containerStatuses"][0]["state"][state].is_object() { Ok(status) } else { Err(status.to_string()) }
     })
     .await
+}
+
+/// Runs a script in the project's directory, with the binary in `$B`.
+async fn in_project(hosts: &Hosts, script: &str) -> Output {
+    let (directory, barque) = (data("compose/ordered"), barque_tests::process::barque());
+    hosts.sh("h1", &format!("cd '{}'; export B='{}'; {script}", directory.display(), barque.display())).await
+}
+
+async fn one_off_containers(hosts: &Hosts, outside: &str) {
+    let script = r"echo input | $B run -e 'A=$(A)$$' migrate sh -c 'echo $A; echo oops >&2; cat /data/rows -; exit 7'";
+    let ran = in_project(hosts, script).await;
+    assert_eq!((ran.stdout.as_str(), ran.status.code()), ("$(A)$$\nrow\ninput\n", Some(7)), "{}", ran.stderr);
+    assert!(ran.stderr.contains("oops"), "{}", ran.stderr);
+    // It ends before the client attaches, and a log would replace the byte.
+    assert_eq!(in_project(hosts, r"$B run one printf '\377' | od -An -tx1").await.ok().trim(), "ff");
+    assert!(in_project(hosts, "$B run shop_db true").await.fails().contains("must not run twice"));
+    let script = format!("ls /data; timeout 2 wget -qO- {outside}:8080; until wget -qO- app:8080; do sleep 1; done");
+    let confined = in_project(hosts, &format!("$B run --no-volumes shop_db sh -c '{script}'")).await.ok();
+    assert_eq!(confined, "db-up migrated\n");
+}
+
+async fn terminals(hosts: &Hosts) {
+    for command in ["exec", "run"] {
+        in_project(hosts, &format!("python3 ../../../tools/terminal.py $B {command} -it one sh")).await.ok();
+    }
+}
+
+async fn restart(hosts: &Hosts) {
+    assert!(in_project(hosts, "$B logs shop_db").await.ok().contains(" | marker"));
+    assert!(in_project(hosts, "$B restart migrate").await.fails().contains("is a Job"));
+    let script = "$B exec offline touch /tmp/old; $B restart offline; $B exec offline ls /tmp; $B diff";
+    assert_eq!(in_project(hosts, script).await.ok(), "deployment/offline restarted\nindex.html\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,6 +131,10 @@ async fn a_project_starts_in_order_and_stays_confined() {
     assert_eq!((ran.stdout.as_str(), ran.status.code()), ("input\n", Some(7)), "{}", ran.stderr);
     let logs = hosts.barque("h1", &["logs", "shop"]).await.ok();
     assert!(logs.lines().any(|line| line.starts_with("shop-db-") && line.ends_with(" | marker")), "{logs}");
+
+    step("the habits of Compose");
+    tokio::join!(one_off_containers(&hosts, &outside), terminals(&hosts), restart(&hosts));
+    hosts.until("h1", "left=$(kubectl -n shop get pods,netpol -o name); ! echo $left | grep -e -run-").await;
 
     step("services without a restart policy come back after a power cut");
     hosts.bed().power_off("h2").unwrap();

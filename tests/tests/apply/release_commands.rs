@@ -84,7 +84,7 @@ async fn a_migration_runs_first_and_once(shell: &Shell, client: &Client) {
         let notes = json!({"simulated.barque.io/run-seconds": "0.2", "simulated.barque.io/exit-code": exit_code});
         let pod =
             json!({"restartPolicy": "Never", "containers": [{"name": "main", "image": format!("migrate:{version}")}]});
-        let job = json!({"metadata": {"annotations": {"helm.sh/hook": "pre-install,pre-upgrade"}},
+        let job = json!({"metadata": {"annotations": {"barque.dev/run-first": "true"}},
                          "spec": {"backoffLimit": 0, "template": {"metadata": {"annotations": notes}, "spec": pod}}});
         shell.write("shop.json", &[&shop(version)[..], &[object("batch/v1/Job", "migrate", job)]].concat());
     };
@@ -111,6 +111,74 @@ async fn a_migration_runs_first_and_once(shell: &Shell, client: &Client) {
         shell.run("apply -f other.json --release other").await.fails().contains("belongs to the release default/shop")
     );
     assert_eq!(uid().await, ran);
+}
+
+/// A Job that reads the ConfigMap `input`.
+fn task(name: &str, annotations: Value, input: &str, exit_code: &str) -> Value {
+    let notes = json!({"simulated.barque.io/run-seconds": "0.2", "simulated.barque.io/exit-code": exit_code});
+    let container = json!({"name": "main", "image": "task", "envFrom": [{"configMapRef": {"name": input}}]});
+    let template =
+        json!({"metadata": {"annotations": notes}, "spec": {"restartPolicy": "Never", "containers": [container]}});
+    let job = json!({"metadata": {"annotations": annotations}, "spec": {"backoffLimit": 0, "template": template}});
+    object("batch/v1/Job", name, job)
+}
+
+/// The Jobs that a command has created.
+fn started(output: Output, succeeds: bool) -> String {
+    assert_eq!(output.status.success(), succeeds, "{}", output.stderr);
+    let jobs = output.stderr.lines().filter_map(|line| line.strip_prefix("job.batch/")?.strip_suffix(" created"));
+    jobs.collect::<Vec<_>>().join(" ")
+}
+
+async fn a_migration_follows_its_script(shell: &Shell, client: &Client) {
+    let job = task("schema", json!({"barque.dev/run-first": "true"}), "script", "0");
+    let mut stuck = job.clone();
+    stuck["spec"]["template"]["spec"]["nodeSelector"] = json!({"no": "such"});
+    shell.write("schema.json", &[config_map("script", "1"), stuck]);
+    assert_eq!(started(shell.run("apply -f schema.json --timeout 1s").await, false), "schema");
+    for (version, expected) in [("1", "schema"), ("1", ""), ("2", "schema"), ("2", "")] {
+        shell.write("schema.json", &[config_map("script", version), job.clone()]);
+        assert_eq!(started(shell.run("apply -f schema.json").await, true), expected);
+    }
+    shell.run("rollback schema").await.ok();
+    let live = client.get("/apis/batch/v1/namespaces/default/jobs/schema").await.unwrap().expect(200).json();
+    let read = live.pointer("/spec/template/spec/containers/0/envFrom/0/configMapRef/name").unwrap().as_str().unwrap();
+    for (name, version) in [(read, "2"), ("script", "1")] {
+        assert_eq!(find(client, &format!("default/configmaps/{name}")).await.unwrap()["data"]["value"], version);
+    }
+}
+
+async fn hooks_run_in_their_phases(shell: &Shell, client: &Client) {
+    let chart = |version: &str, exit_code: &str| {
+        let mut values = config_map("values", version);
+        values["metadata"]["annotations"] = json!({"helm.sh/resource-policy": "keep"});
+        let hook = |name: &str, phases: &str, code: &str| task(name, json!({"helm.sh/hook": phases}), "values", code);
+        let mut after = hook("after", "post-install,post-upgrade,post-rollback,post-delete", exit_code);
+        after["metadata"]["annotations"]["helm.sh/hook-delete-policy"] = json!("hook-succeeded");
+        [values, hook("seed", "pre-install", "0"), hook("before", "pre-upgrade,pre-rollback,pre-delete", "0"), after]
+    };
+    // As 0.3.0 recorded it: the hooks are members.
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": chart("1", "0")});
+    let _ = client.post("/barque/v1/apply?fieldManager=kubectl&release=chart", &list).await.unwrap().expect(200);
+    let apply = "apply -f chart.json --release chart --prune";
+    for (command, version, exit_code, expected) in [
+        (apply, "1", "0", ""),
+        (apply, "2", "1", "before after"),
+        (apply, "2", "1", "after"),
+        ("rollback chart", "2", "0", "before after"),
+        ("remove chart", "2", "0", "before after"),
+        ("remove chart", "2", "0", ""),
+        (apply, "1", "0", "seed after"),
+        (apply, "1", "0", ""),
+    ] {
+        shell.write("chart.json", &chart(version, exit_code));
+        assert_eq!(started(shell.run(command).await, exit_code == "0"), expected, "{command}");
+        assert!(find(client, "default/configmaps/values").await.is_some());
+    }
+    let _ = client.get("/apis/batch/v1/namespaces/default/jobs/after").await.unwrap().expect(404);
+    let history = shell.run("history chart").await.ok();
+    assert!(history.contains("Revision 3 of chart, post-upgrade hook job.batch/after: Failed"), "{history}");
+    assert!(history.contains("Revision 5 of chart, pre-delete hook job.batch/before: Succeeded"), "{history}");
 }
 
 async fn a_release_is_looked_at_and_removed(shell: &Shell, client: &Client) {
@@ -193,6 +261,8 @@ async fn one_release_goes_to_two_clusters() {
 
     a_migration_runs_first_and_once(&shell, &eu).await;
     a_release_is_looked_at_and_removed(&shell, &eu).await;
+
+    tokio::join!(a_migration_follows_its_script(&shell, &eu), hooks_run_in_their_phases(&shell, &eu));
 
     // Each apply meets the rollouts of the one before.
     for (version, result) in [("1", " created"), ("2", " configured"), ("3", " configured")] {

@@ -17,6 +17,7 @@ async fn a_bad_release_is_undone() {
     let mut suite = Suite::new();
     suite.case("failover", failover(&cluster, namespace)).await;
     suite.case("verdicts", verdicts(&cluster.client_of(&cluster.leader().await), namespace)).await;
+    suite.case("serving", serving(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("annotation", annotation(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("namespace deletion", namespace_deletion(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.finish();
@@ -163,6 +164,29 @@ async fn verdicts(client: &Client, namespace: &str) {
     let job = object("batch/v1/Job", "brief", json!({"spec": {"ttlSecondsAfterFinished": 0, "template": pod}}));
     send(client, "brief", &watched("brief"), &[job]).await;
     expect(client, &history("brief"), "/items/0/phase", json!("Healthy")).await;
+}
+
+/// Keeps out "healthy" for a Service that reaches nothing, and a rollback that would not help.
+async fn serving(client: &Client, namespace: &str) {
+    let history = format!("/barque/v1/releases/{namespace}/served");
+    let apply = async |revision: usize, target: &str, rollback: bool, phase: &str| {
+        let mut workload = deployment("served", 1, "");
+        let container = &mut workload["spec"]["template"]["spec"]["containers"][0];
+        container["ports"] = json!([{"name": "http", "containerPort": 80}]);
+        container["envFrom"] = json!([{"configMapRef": {"name": "served"}}]);
+        // Simulated nodes give it no address, which fails nothing.
+        let ports = json!([{"port": 80, "targetPort": target}]);
+        let service = json!({"spec": {"type": "LoadBalancer", "selector": {"app": "served"}, "ports": ports}});
+        let objects = [workload, object("v1/Service", "served", service), config_map("served", &revision.to_string())];
+        let query = format!("{namespace}&release=served&rollbackOnFailure={rollback}&stableFor=0");
+        let applied = send(client, &format!("served-{revision}"), &query, &objects).await;
+        let found = expect(client, &history, &format!("/items/{}/phase", revision - 1), json!(phase)).await;
+        format!("{} {}", applied["items"][0]["warnings"], found["items"][revision - 1]["message"])
+    };
+    assert!(apply(1, "htp", false, "Failed").await.contains("service/served: no container has a port named"));
+    assert!(apply(2, "htp", true, "Failed").await.contains("a rollback would not fix that"));
+    assert!(apply(3, "http", true, "Healthy").await.contains("keep earlier values of configmap/served"));
+    assert!(apply(4, "htp", true, "RolledBack").await.contains("service/served"));
 }
 
 async fn annotation(client: &Client, namespace: &str) {

@@ -17,7 +17,8 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     backup-container backup-every backup-file backup-keep backup-keep-days backup-volume compose-checksum confined \
     dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
-    schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
+    one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
+    hook-run inputs \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces";
 /// Admission checks these; see [`guarded`].
 const GUARDED: &str = "acme failover publish";
@@ -70,7 +71,7 @@ fn routes() -> Vec<(Method, String, String)> {
             (None, "/volume-backups") => "?namespace=other",
             (None, "/apply") => "?fieldManager=walk&namespace=other",
             (None, path) if path.ends_with("/rollback") => "?revision=1&to=0",
-            (None, path) if path.ends_with("/remove") => "?revision=1",
+            (None, path) if path.ends_with("/remove") || path.ends_with("/hooks") => "?revision=1",
             _ => "",
         };
         (it[1].parse().unwrap(), format!("/barque/v1{path}{query}"), it[4].to_owned())

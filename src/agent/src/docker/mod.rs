@@ -17,6 +17,7 @@ mod logs;
 mod monitoring;
 pub(crate) mod mounts;
 mod nfs_volumes;
+mod one_off;
 mod open_files;
 mod outage;
 pub mod pause;
@@ -127,6 +128,7 @@ impl DockerRuntime {
             facts,
             architecture,
             ports: Mutex::default(),
+            held_streams: one_off::HeldStreams::default(),
             cgroups: cgroups::NodeCgroups::default(),
             open_files: open_files::OpenFiles::default(),
             security_modules: tokio::sync::OnceCell::new(),
@@ -556,6 +558,12 @@ impl PodRuntime for DockerRuntime {
     }
 
     async fn exec(self: Arc<Self>, start: ExecStart, input: ExecInputs) -> Result<ExecOutputs, tonic::Status> {
+        let desired = self.workers.lock().get(&start.uid).map(|handle| handle.desired.borrow().clone());
+        if let Some(desired) = desired.filter(|_| start.attach)
+            && let Some((id, attached)) = self.shared.held_streams.take(&desired, &start.container)?
+        {
+            return Ok(streams::attach(self.shared.engine.clone(), id, attached, input));
+        }
         streams::exec(&self.shared.engine, start, input).await
     }
 

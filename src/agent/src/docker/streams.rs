@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
 
 use barque_proto::v1::{ExecOutput, ExecStart, PortStart, exec_input, exec_output, port_input};
-use bollard::container::LogOutput;
+use bollard::container::{AttachContainerResults, LogOutput};
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::{
     AttachContainerOptionsBuilder, InspectContainerOptions, ResizeContainerTTYOptionsBuilder,
@@ -111,9 +111,8 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
         return Err(Status::failed_precondition(format!("container not found (\"{}\")", start.container)));
     };
     let id = record.id.clone();
-    let (sender, receiver) = mpsc::channel::<Reply>(MAX_WAITING);
     let engine = engine.clone();
-    let task = if start.attach {
+    if start.attach {
         let options = AttachContainerOptionsBuilder::new()
             .stream(true)
             .stdin(start.stdin)
@@ -121,11 +120,7 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
             .stderr(start.stderr)
             .build();
         let attached = engine.docker.attach_container(&id, Some(options)).await.map_err(failed)?;
-        tokio::spawn(async move {
-            let terminal = Terminal::Container(id.clone());
-            let ended = copy(&engine, &terminal, attached.output, attached.input, input, &sender).await;
-            let _ = sender.send(end_of_attachment(&engine, &id, ended).await).await;
-        })
+        Ok(attach(engine, id, attached, input))
     } else {
         let options = CreateExecOptions {
             attach_stdin: Some(start.stdin),
@@ -142,13 +137,25 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
         else {
             return Err(Status::internal("the process runs detached"));
         };
-        tokio::spawn(async move {
+        let (sender, receiver) = mpsc::channel::<Reply>(MAX_WAITING);
+        let task = tokio::spawn(async move {
             let terminal = Terminal::Exec(exec.clone());
             let ended = copy(&engine, &terminal, output, stdin, input, &sender).await;
             let _ = sender.send(exit_of_process(&engine, &exec, ended).await).await;
-        })
-    };
-    Ok(Box::pin(fed(receiver, task)))
+        });
+        Ok(Box::pin(fed(receiver, task)))
+    }
+}
+
+/// Connects a client to a container's streams.
+pub fn attach(engine: Engine, id: String, attached: AttachContainerResults, input: ExecInputs) -> ExecOutputs {
+    let (sender, receiver) = mpsc::channel::<Reply>(MAX_WAITING);
+    let task = tokio::spawn(async move {
+        let terminal = Terminal::Container(id.clone());
+        let ended = copy(&engine, &terminal, attached.output, attached.input, input, &sender).await;
+        let _ = sender.send(end_of_attachment(&engine, &id, ended).await).await;
+    });
+    Box::pin(fed(receiver, task))
 }
 
 /// Copies both ways until the process has said all. It may speak before it

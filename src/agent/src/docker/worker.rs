@@ -74,6 +74,8 @@ pub struct Shared {
     pub facts: Runtime,
     /// Processor architecture, for the sandbox image.
     pub architecture: String,
+    /// Of one-off containers.
+    pub held_streams: super::one_off::HeldStreams,
     /// Ports of the node that Pods hold.
     pub ports: parking_lot::Mutex<HostPorts>,
     /// What the agent and the engine can do with mounts.

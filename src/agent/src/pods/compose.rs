@@ -17,7 +17,8 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Labels the node.
 pub(crate) fn offer(node: &mut Node) {
-    node.metadata.labels.get_or_insert_default().insert(compose::NODE_LABEL.to_owned(), "true".to_owned());
+    let labels = [compose::NODE_LABEL, compose::ONE_OFF].map(|label| (label.to_owned(), "true".to_owned()));
+    node.metadata.labels.get_or_insert_default().extend(labels);
 }
 
 pub(crate) fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {

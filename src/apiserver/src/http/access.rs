@@ -81,6 +81,7 @@ impl Api {
 
     pub(super) async fn ask(&self, user: &User, request: &Attributes) -> Result<(), StatusError> {
         judge(user, request, self.pipeline.decide_fully(user, request).await)
+            .map_err(|refusal| self.pipeline.advise(user, request, refusal))
     }
 
     /// Refuses what the user may not do. Nobody is asked, and no permission
@@ -116,6 +117,7 @@ impl Api {
             return self.ask(user, request).await;
         }
         judge(user, request, self.pipeline.decide_finally(user, request).await)
+            .map_err(|refusal| self.pipeline.advise(user, request, refusal))
     }
 }
 

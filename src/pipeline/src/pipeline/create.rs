@@ -167,6 +167,7 @@ impl Pipeline {
         }
         errors.dedup();
         if !errors.is_empty() {
+            crate::admission::advice::on_default_limit(&request, &object, &mut errors);
             return Err(target.invalid(object.name(), &errors));
         }
         if !known_valid {

@@ -20,6 +20,7 @@ mod escalation;
 mod execute;
 mod failing_webhooks;
 mod families;
+mod forecast;
 mod gate;
 pub mod history;
 mod impersonation;
@@ -49,6 +50,7 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{Object, Registry, StatusError};
+use barque_runtime::forecast::Forecaster;
 use barque_store::Store;
 use barque_teams::Reserved;
 use barque_teams::rights::Right;
@@ -107,6 +109,7 @@ pub struct Pipeline {
     /// A plugin was added, whose `handles` may read any part of the old object.
     has_custom_admission: bool,
     quorum: Arc<QuorumMonitor>,
+    forecaster: OnceLock<Arc<dyn Forecaster>>,
     measurements: OnceLock<Arc<dyn Measurements>>,
     reservations: Arc<Reservations>,
     /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
@@ -154,6 +157,7 @@ impl Pipeline {
             canonical_specs: pod_status::CanonicalSpecs::default(),
             has_custom_admission: false,
             quorum: Arc::default(),
+            forecaster: OnceLock::new(),
             measurements: OnceLock::new(),
             reservations,
             front: OnceLock::new(),
@@ -317,6 +321,13 @@ impl Pipeline {
     /// refused. False if that takes too long, as without a quorum.
     pub async fn hear_news(&self) -> bool {
         self.quorum.read_barrier(&*self.store, NEWS_TIMEOUT).await.is_ok()
+    }
+
+    /// Adds to the authorizers' refusal the command that gives a team the missing role, if there is one.
+    pub fn advise(&self, user: &crate::auth::User, request: &Attributes, mut refusal: StatusError) -> StatusError {
+        let may = |asked: &Attributes| self.decide(user, asked) == Decision::Allow;
+        refusal.message.push_str(&plugins::advice::on_role(&self.store.view().snapshot(), request, may));
+        refusal
     }
 
     /// Why something that is allowed is allowed, "" if there is nothing to say.

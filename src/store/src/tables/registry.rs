@@ -83,6 +83,8 @@ tables! {
     RELEASES: "releases.barque", Keep, Namespace, Value;
     /// The objects before and after each revision.
     RELEASE_CONTENTS: "releasecontents.barque", Keep, Namespace, Value;
+    /// The manifests and outcomes of each revision's hooks.
+    RELEASE_HOOKS: "releasehooks.barque", Keep, Namespace, Value;
     /// The term in which the leader watches releases.
     RELEASE_WATCHERS: "releasewatchers.barque", Drop, Cluster, Value;
     /// The last good Pod template of each workload that asks for rollbacks.

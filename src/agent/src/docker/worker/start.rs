@@ -161,6 +161,7 @@ impl Worker {
                 return Ok(());
             }
         };
+        self.shared.held_streams.hold(&engine, desired, container, &id).await;
         if !self.may_start(desired, &id) {
             return engine.remove(&id).await;
         }

@@ -13,8 +13,8 @@ use super::options::switch;
 use crate::auth::User;
 use crate::http::Api;
 use crate::http::handle::Call;
-use crate::pipeline::Consistency;
 use crate::pipeline::releases::{self, Health, Member, Phase, Release, UNWATCHED, has_health, health};
+use crate::pipeline::{Consistency, Pipeline};
 
 impl Api {
     pub(super) async fn release_history(
@@ -37,11 +37,14 @@ impl Api {
                 continue;
             }
             let mut item = summary(release);
+            if let Some(hooks) = release.hooks(&snapshot)? {
+                item["hooks"] = json!(hooks.runs);
+            }
             if release.phase == Phase::Progressing && !self.pipeline.watches_releases() {
                 item["message"] = json!(UNWATCHED);
             }
             if wanted.is_some() {
-                item["workloads"] = json!(workloads(&snapshot, release, self.pipeline.world().now().as_second()));
+                item["workloads"] = json!(workloads(&self.pipeline, &snapshot, release));
                 item["objects"] = json!(release.objects);
                 if switch(&call.query, "changes")? {
                     let contents = release.contents(&snapshot).ok_or_else(|| {
@@ -92,23 +95,28 @@ fn summary(release: &Release) -> Value {
     })
 }
 
-/// The present state of a revision's workloads. Empty once another revision has replaced it, because
-/// their state then says nothing about this one.
-fn workloads(snapshot: &Snapshot, release: &Release, now: i64) -> Vec<Value> {
+/// The present state of a revision's workloads, and of the other objects that keep it from being healthy.
+/// Empty once another revision has replaced it, because their state then says nothing about this one.
+fn workloads(pipeline: &Pipeline, snapshot: &Snapshot, release: &Release) -> Vec<Value> {
     let next = Release { revision: release.revision + 1, ..release.clone() };
     if snapshot.get(&next.key()).is_some() {
         return Vec::new();
     }
-    let state = |member: &Member| {
-        let record = snapshot.get(&member.key()).filter(|record| record.uid() == member.uid);
-        let (state, message) = match record.map(|record| health(snapshot, record, release.created, now)) {
+    let entry = |name: &str, health: Option<Health>| {
+        let (state, message) = match health {
             Some(Health::Healthy { .. }) => ("Healthy", String::new()),
             Some(Health::Waiting(message)) => ("Waiting", message),
             Some(Health::Failed(message)) => ("Failed", message),
             None => ("Deleted", String::new()),
         };
-        json!({"name": member.display, "state": state, "message": message})
+        json!({"name": name, "state": state, "message": message})
     };
+    let now = pipeline.world().now().as_second();
+    let state = |member: &Member| {
+        let record = snapshot.get(&member.key()).filter(|record| record.uid() == member.uid);
+        entry(&member.display, record.map(|record| health(snapshot, record, release.created, now)))
+    };
+    let others = pipeline.unserved(snapshot, release).problems.into_iter().map(|(name, it)| entry(&name, Some(it)));
     let is_watched = |member: &&Member| member.applied && has_health(&member.storage);
-    release.objects.iter().filter(is_watched).map(state).collect()
+    release.objects.iter().filter(is_watched).map(state).chain(others).collect()
 }

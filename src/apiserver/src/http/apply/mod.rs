@@ -5,6 +5,7 @@
 
 mod changes;
 mod history;
+mod hooks;
 mod options;
 mod rollback;
 
@@ -17,7 +18,7 @@ use barque_api::schema::{Faults, Limits};
 use barque_api::status::Cause;
 use barque_api::yaml::decode_yaml_documents_within;
 use barque_api::{Reason, StatusError};
-use barque_routes::releases::{self, Apply, ListReleases, ListRevisions, Remove, RollBack};
+use barque_routes::releases::{self, Apply, GetHooks, ListReleases, ListRevisions, Remove, ReportHooks, RollBack};
 use barque_routes::{Right, Route as _, Spec};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
@@ -35,10 +36,10 @@ use crate::auth::{Attributes, User, impersonate};
 use crate::pipeline::atomic::{self, Applied, Change, Intent, Item, Outcome, Recorded, Trails};
 use crate::pipeline::releases::Asked;
 use crate::pipeline::{Consistency, Permission, RequestContext};
-use options::{ReleaseOptions, refuse_unknown};
+use options::{ReleaseOptions, refuse_unknown, switch};
 
 /// A misspelt `dryRun` must not commit, so other parameters are refused.
-const PARAMETERS: [&str; 14] = [
+const PARAMETERS: [&str; 15] = [
     "fieldManager",
     "namespace",
     "dryRun",
@@ -53,6 +54,7 @@ const PARAMETERS: [&str; 14] = [
     "prune",
     "healthTimeout",
     "stableFor",
+    "hooks",
 ];
 /// Characters of one object's error.
 const MAX_MESSAGE_CHARS: usize = 4_096;
@@ -85,6 +87,14 @@ impl Api {
             let Remove { namespace, name, .. } = Remove::decode(&parameters, &call.body)?;
             return self.remove(call, caller, &namespace, &name).await;
         }
+        if let Some(parameters) = matches(GetHooks::SPEC) {
+            let route = GetHooks::decode(&[parameters, call.query.pairs()].concat(), &call.body)?;
+            return self.get_hooks(call, route).await;
+        }
+        if let Some(parameters) = matches(ReportHooks::SPEC) {
+            let route = ReportHooks::decode(&[parameters, call.query.pairs()].concat(), &call.body)?;
+            return self.report_hooks(call, route).await;
+        }
         let parameters = matches(ListRevisions::SPEC).or_else(|| matches(ListReleases::SPEC));
         let ListRevisions { namespace, name } =
             ListRevisions::decode(&parameters.ok_or_else(method_not_allowed)?, &call.body)?;
@@ -95,12 +105,17 @@ impl Api {
         refuse_unknown(&call.query, &PARAMETERS)?;
         let release = ReleaseOptions::parse(&call.query)?;
         let accepted = accepted(&call.headers, &call.query, Offer::Any)?;
-        let request = call.writer("PatchOptions", true)?;
+        let mut request = call.writer("PatchOptions", true)?;
         if request.field_manager.is_empty() {
             return Err(StatusError::bad_request("the query parameter fieldManager is required"));
         }
-        let (documents, faults) = self.read_objects(call)?;
+        let (mut documents, mut faults) = self.read_objects(call)?;
         let namespace = call.query.get("namespace").filter(|name| !name.is_empty()).unwrap_or("default");
+        let hooks = switch(&call.query, "hooks")?.then(|| hooks::take(call, &mut request, &mut documents, namespace));
+        let (hooks, members) = (hooks.transpose()?.unwrap_or_default(), documents.len());
+        // Hooks are items only until the release is identified.
+        documents.extend_from_slice(&hooks.objects);
+        faults.resize_with(documents.len(), Faults::default);
         let addresses = {
             let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
             atomic::resolve(&documents, namespace, &self.pipeline.registry(), &snapshot)
@@ -118,6 +133,7 @@ impl Api {
                 (&name, is_default, home.as_deref(), namespace);
             let proof = caller.proof.clone().acting_as(&caller.request.user, impersonate::wanted(&call.headers)?);
             let intent = intent.insert(self.pipeline.intent(&request, &items, asked, policy, waits)?.proven_by(proof));
+            intent.set_hooks(hooks, &items.split_off(members));
             if prune {
                 self.pipeline.prune(&request, &mut items, intent).await?;
             }

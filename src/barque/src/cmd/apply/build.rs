@@ -13,7 +13,7 @@ use barque_compose::Build;
 use barque_process::errln;
 use barque_process::run::{Run, RunError};
 
-use super::files::ProjectDirectory;
+use crate::cmd::files::ProjectDirectory;
 
 /// Digits of an image's id in its tag.
 const TAG_DIGITS: usize = 12;

@@ -6,7 +6,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
-use super::files::label;
+use crate::cmd::files::label;
 use crate::cmd::release::cluster::ContextsError;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::error::HookError;
@@ -21,6 +21,8 @@ pub enum ApplyError {
     Build(#[from] BuildError),
     #[error("--env-file, --profile, --waive and --registry need a Compose file")]
     NoComposeFile,
+    #[error("there is no Compose file in this directory or above it; name the files with -f")]
+    NoProject,
     #[error("the files hold no objects")]
     Empty,
     #[error("--prune deletes the objects of a release that the files lack: name the release with --release")]

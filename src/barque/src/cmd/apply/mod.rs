@@ -5,7 +5,6 @@ mod contexts;
 pub mod diff;
 mod error;
 mod existing;
-mod files;
 mod first;
 mod images;
 mod neighbours;
@@ -15,7 +14,6 @@ mod sources;
 
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::releases::RevisionId;
-use barque_api::cron::go_duration;
 use barque_api::hooks::{self, accompanies, is_hook};
 use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
@@ -23,14 +21,13 @@ use barque_process::{err, errln, out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
+use crate::cmd::release::api::seconds;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::wait;
 use error::ApplyError;
 use first::First;
 use request::{Request, RequestArgs, Watch};
 use sources::{Manifests, SourceArgs, Sources};
-
-const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 /// Arguments of `barque apply`.
 #[derive(Debug, Args)]
@@ -72,13 +69,6 @@ enum Format {
     Json,
     /// The manifests, without applying them.
     Yaml,
-}
-
-fn seconds(text: &str) -> Result<u64, &'static str> {
-    go_duration(text)
-        .filter(|nanos| nanos % NANOS_PER_SECOND == 0)
-        .and_then(|nanos| u64::try_from(nanos / NANOS_PER_SECOND).ok())
-        .ok_or("expected whole seconds with a unit, such as 90s or 5m")
 }
 
 /// Runs the command.

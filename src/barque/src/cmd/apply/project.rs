@@ -11,15 +11,16 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use super::error::{ApplyError, unreadable};
-use super::files::{ProjectDirectory, label};
 use super::{build, existing, images};
+use crate::cmd::current_project::ComposeFiles;
+use crate::cmd::files::{ProjectDirectory, label};
 
 /// How Compose files are converted.
 #[derive(Debug, Args)]
 pub struct ComposeArgs {
     /// Compose: read variables from this file instead of .env.
     #[arg(long, value_name = "FILE")]
-    env_file: Vec<PathBuf>,
+    pub env_file: Vec<PathBuf>,
     /// Compose: also apply the services of this profile.
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
@@ -47,7 +48,7 @@ impl Project {
     pub fn convert(
         args: &ComposeArgs,
         namespace: Option<String>,
-        files: &[(PathBuf, String)],
+        ComposeFiles { files, environment }: &ComposeFiles,
     ) -> Result<Option<Self>, ApplyError> {
         let Some((first, _)) = files.first() else {
             let has_none =
@@ -55,23 +56,15 @@ impl Project {
             return if has_none { Ok(None) } else { Err(ApplyError::NoComposeFile) };
         };
         let absolute = |path: &Path| std::path::absolute(path).map_err(|error| unreadable(path, error));
-        let mut directory = absolute(first)?;
-        directory.pop();
-        // Links are not followed otherwise: `current -> releases/7` must keep its name.
-        if directory.file_name().is_none() {
-            directory = directory.canonicalize().map_err(|error| unreadable(first, error))?;
-        }
-        let variables =
-            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let directory = ProjectDirectory::of(first).map_err(|error| unreadable(first, error))?;
         let input = Input {
             sources: files.iter().map(|(path, text)| (label(path), text.clone())).collect(),
-            directory_name: directory.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            directory_name: directory.name(),
             namespace,
-            environment: variables.collect(),
+            environment: environment.clone(),
             env_files: args.env_file.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?,
             profiles: args.profile.clone(),
         };
-        let directory = ProjectDirectory(directory);
         let options = Options { waived: args.waive.clone(), registry: args.registry.clone(), ..Options::default() };
         let draft = convert_with(&input, &directory, &options)?;
         Ok(Some(Self { origin: label(first), input, directory, options, draft, warned: BTreeSet::new() }))

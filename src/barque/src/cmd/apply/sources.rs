@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use barque_admin::remote::Remote;
+use barque_api::hooks::{accompanies, entries, is_hook};
 use barque_api::manifest::{self, RUN_FIRST};
 use barque_api::schema::Limits;
 use barque_api::yaml::decode_yaml_documents;
@@ -55,7 +56,7 @@ pub struct Manifests {
 
 /// Whether it is a Job that completes before the rest is applied.
 pub fn is_first_job(object: &Value) -> bool {
-    object["apiVersion"] == "batch/v1" && object["kind"] == "Job" && manifest::runs_first(object)
+    object["apiVersion"] == "batch/v1" && object["kind"] == "Job" && manifest::runs_first(object) && !is_hook(object)
 }
 
 impl Manifests {
@@ -78,13 +79,12 @@ impl Manifests {
         }
     }
 
-    /// Helm's hooks for deletions, rollbacks and tests must not run at an apply.
+    /// No command runs Helm's hooks for tests.
     fn without_other_hooks(&self) -> Self {
         self.only(|index| {
             let (object, file) = (&self.objects[index], &self.origins[index]);
             let Some(hooks) = object["metadata"]["annotations"]["helm.sh/hook"].as_str() else { return true };
-            let applies =
-                hooks.split(',').any(|hook| ["-install", "-upgrade"].iter().any(|end| hook.trim().ends_with(end)));
+            let applies = ["install", "upgrade", "rollback", "delete"].iter().any(|it| accompanies(object, it));
             if !applies {
                 errln!(
                     "Warning: {file}: {} is left out, because it is a hook for {hooks:?}",
@@ -106,7 +106,9 @@ impl Manifests {
             };
             let name = manifest::describe(version, kind, name);
             let namespace = text("/metadata/namespace").or(self.namespace.as_deref()).unwrap_or(context);
-            if let Some(earlier) = last.insert((namespace, name.clone()), index) {
+            // Charts use one name in several phases.
+            let phases = is_hook(object).then(|| entries(object, "helm.sh/hook"));
+            if let Some(earlier) = last.insert((namespace, name.clone(), phases), index) {
                 let (file, other) = (&self.origins[index], &self.origins[earlier]);
                 errln!("Warning: {file}: {name}: already defined in {other}; the later one is applied");
                 repeats.push(earlier);
@@ -153,7 +155,7 @@ impl Sources {
                     problem: format!("{RUN_FIRST} must be \"true\" or \"false\""),
                 });
             }
-            if object["kind"] == "Pod" && manifest::runs_first(object) {
+            if object["kind"] == "Pod" && manifest::runs_first(object) && !is_hook(object) {
                 return Err(ApplyError::File {
                     path: path.clone(),
                     problem: "a Pod cannot run first; make it a Job".to_owned(),

@@ -10,6 +10,8 @@ pub enum ReleaseError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
+    Hook(#[from] super::hooks::error::HookError),
+    #[error(transparent)]
     Compose(#[from] barque_compose::Error),
     #[error("there is no Compose file in this directory or above it; name the release, as --help shows")]
     NoProject,

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod error;
 pub mod exec;
 pub mod history;
+pub mod hooks;
 pub mod logs;
 mod objects;
 mod one_off;

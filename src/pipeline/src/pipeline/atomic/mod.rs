@@ -13,6 +13,7 @@ mod delegated;
 mod hold;
 mod order;
 mod ownership;
+mod preflight;
 mod recording;
 mod resolve;
 mod rollback;
@@ -202,6 +203,7 @@ impl Pipeline {
                     continue;
                 }
             }
+            let is_rejected = is_rejected || self.fails_preflight(items, &stage);
             let recorded = match intent {
                 Some(intent) if !is_rejected => self.record_release(request, items, intent, &mut stage).await,
                 _ => Ok(Recorded::default()),
