@@ -179,6 +179,18 @@ async fn hooks_run_in_their_phases(shell: &Shell, client: &Client) {
     let history = shell.run("history chart").await.ok();
     assert!(history.contains("Revision 3 of chart, post-upgrade hook job.batch/after: Failed"), "{history}");
     assert!(history.contains("Revision 5 of chart, pre-delete hook job.batch/before: Succeeded"), "{history}");
+
+    shell.write("part.json", &chart("1", "0")[2..3]);
+    for command in ["apply -f part.json", apply] {
+        assert_eq!(started(shell.run(command).await, true), "", "{command}");
+    }
+    shell.write("part.json", &chart("1", "1")[3..]);
+    assert_eq!(started(shell.run("apply -f part.json").await, false), "after");
+
+    shell.write("chart.json", &chart("3", "1"));
+    let failure = shell.run(&format!("{apply} --rollback-on-failure")).await.fails();
+    assert!(failure.contains("Rolling back revision"), "{failure}");
+    assert_eq!(find(client, "default/configmaps/values").await.unwrap()["data"], chart("1", "0")[0]["data"]);
 }
 
 async fn a_release_is_looked_at_and_removed(shell: &Shell, client: &Client) {

@@ -10,7 +10,7 @@ use barque_process::{err, out};
 use serde_json::{Value, json};
 
 use super::error::ApplyError;
-use super::first::First;
+use super::first::{First, changes_objects};
 use super::request::{Request, Watch};
 use super::sources::{Manifests, Sources};
 use crate::cmd::output::Output;
@@ -138,11 +138,10 @@ impl<'a> Step<'a> {
         let plan = first.run().await?;
         let applied = request.apply(self.cluster, &plan.manifests()).await?;
         err!("{}", applied.lines(&self.cluster.prefix));
-        let changes = !applied.pruned.is_empty() || applied.items.iter().any(|item| item.result != "unchanged");
+        let changes = changes_objects(&applied);
         let recorded = applied.release.ok_or(ApplyError::Unrecorded)?;
         self.changed = (recorded.created && changes).then(|| recorded.id.clone());
-        until_healthy(self.cluster, &recorded.id).await?;
-        first.finish(&plan, &recorded.id).await?;
+        first.finish(&plan, &recorded.id, self.changed.is_some()).await?;
         self.state = if self.changed.is_some() { State::Healthy } else { State::Unchanged };
         Ok(())
     }

@@ -9,6 +9,8 @@ use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_api::Object;
 use barque_api::hooks::{self, Run, accompanies, entries, is_hook, name};
 use barque_api::manifest::runs_first;
+use barque_process::err;
+use barque_process::errors::chain;
 use barque_server::references;
 use barque_store::Key;
 use serde_json::{Value, json};
@@ -17,12 +19,14 @@ use super::error::ApplyError;
 use super::request::{self, Request, Response};
 use super::sources::{Manifests, is_first_job};
 use crate::cmd::release::cluster::Cluster;
+use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::client::Client;
 use crate::cmd::release::hooks::error::HookError;
 use crate::cmd::release::hooks::inputs::{self, Content, as_started, id};
 use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, is_task, state};
 use crate::cmd::release::hooks::run::{Runner, stamped};
 use crate::cmd::release::hooks::stored::{self, Summary};
+use crate::cmd::release::{api, rollback, wait};
 
 /// Only in dry runs, where it shows in the diff.
 const REPLACED: &str = "barque.dev/will-be-replaced";
@@ -85,6 +89,10 @@ fn prerequisites(members: &[Value], early: &[Value], namespace: &str, is_new: im
         _ => needed.contains(at) && (is_new(*at) || !in_use.contains(at)),
     };
     (0..members.len()).filter(comes_along).collect()
+}
+
+pub fn changes_objects(applied: &Applied) -> bool {
+    !applied.pruned.is_empty() || applied.items.iter().any(|item| item.result != "unchanged")
 }
 
 /// An apply with its hooks set apart.
@@ -201,7 +209,9 @@ impl First<'_> {
         for (object, item) in members.iter().zip(&preview.items) {
             runner.contents.extend(Content::of(object, item).map(|content| (id(object, namespace), content)));
             if runs_first(object) && !is_task(object) {
-                runner.claims.extend(inputs::claims(object, namespace));
+                runner
+                    .claims
+                    .extend(inputs::claims(object, namespace).into_iter().map(|it| (plan::weight(object), it)));
             }
         }
         let newest = preview.release.as_ref().map_or(0, |it| it.id.revision - u64::from(it.created));
@@ -223,17 +233,21 @@ impl First<'_> {
         let (remote, head) = (&self.cluster.remote, RevisionId { revision: newest, ..recorded.id.clone() });
         let summary = Summary::read(remote, &head).await?;
         plan.changes_hooks = match summary.hooks {
-            Some(_) => stored::read(remote, &head).await?.0.objects != plan.hooks,
+            Some(_) => {
+                let known = stored::read(remote, &head).await?.0.objects;
+                // Files that do not name the release may be a part of it.
+                let is_named = self.request.release(self.manifests).rsplit('/').next() == Some(head.name.as_str());
+                plan.hooks.iter().any(|hook| !known.contains(hook)) || (is_named && known.len() != plan.hooks.len())
+            }
             None => self.differ_from_members(&plan.hooks, &summary).await?,
         };
         // Helm or kubectl has installed it.
         let is_adopted = members.iter().zip(&preview.items).any(|(object, item)| {
-            newest == 0 && item.result != "created" && object["spec"]["template"].is_object() && !runs_first(object)
+            newest == 0 && item.result != "created" && plan::may_be_workload(object) && !runs_first(object)
         });
-        let changes = !preview.pruned.is_empty() || preview.items.iter().any(|item| item.result != "unchanged");
         let operation = if !summary.is_installed() && !is_adopted {
             Operation::Install
-        } else if changes || plan.changes_hooks || !plan.runs.is_empty() {
+        } else if changes_objects(preview) || plan.changes_hooks || !plan.runs.is_empty() {
             Operation::Upgrade
         } else {
             Operation::Repeat
@@ -318,12 +332,50 @@ impl First<'_> {
         Ok(plan)
     }
 
-    /// Runs the hooks that follow the revision `id`.
-    pub async fn finish(&self, plan: &Plan, id: &RevisionId) -> Result<(), ApplyError> {
+    /// Waits for the revision `id` if asked to, and runs the hooks that follow it. `is_own`: this command has
+    /// changed objects with it.
+    pub async fn finish(&self, plan: &Plan, id: &RevisionId, is_own: bool) -> Result<(), ApplyError> {
+        let failure = rollback::until_in_place(self.cluster, id, self.request.watch.wait).await?;
+        let rolls_back = is_own && (self.request.watch.rollback || self.manifests.rollback.is_some());
         for phase in ["post-install", "post-upgrade"] {
-            self.runner().finish(id, phase, &plan.runs, &plan.hooks).await?;
+            let Err(error) = self.runner().finish(id, phase, &plan.runs, &plan.hooks).await else { continue };
+            if let Some(failure) = &failure {
+                self.cluster.note(chain(failure));
+            }
+            if let HookError::Unfinished { source, .. } = &error
+                && matches!(**source, HookError::Stopped { has_failed: true, .. })
+                && rolls_back
+                && let Some(outcome) = self.roll_back(id, source.to_string()).await
+            {
+                return Err(outcome.into());
+            }
+            return Err(error.into());
         }
-        Ok(())
+        failure.map_or(Ok(()), |failure| Err(failure.into()))
+    }
+
+    /// What has become of the revision; `None` if the rollback is refused.
+    async fn roll_back(&self, id: &RevisionId, message: String) -> Option<ReleaseError> {
+        let (cluster, revision) = (self.cluster, id.revision);
+        cluster.note(format!("Rolling back revision {revision}: {message}"));
+        let undone = match api::rollback(&cluster.remote, id, revision.saturating_sub(1), false).await {
+            Ok(undone) => undone,
+            Err(error @ ReleaseError::UnknownOutcome) => return Some(error),
+            Err(error) => {
+                cluster.note(format!("The rollback was refused: {}", chain(&error)));
+                return None;
+            }
+        };
+        err!("{}", undone.lines(&cluster.prefix));
+        for note in undone.notes() {
+            cluster.note(note);
+        }
+        if let Some(recorded) = undone.release.filter(|_| self.request.watch.wait)
+            && let Err(error) = wait::until_healthy(cluster, &recorded.id).await
+        {
+            return Some(ReleaseError::UnhealthyRollback { revision, message, source: Box::new(error) });
+        }
+        Some(ReleaseError::RolledBack { revision, message })
     }
 }
 

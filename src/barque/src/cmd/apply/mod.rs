@@ -23,9 +23,8 @@ use clap::{Args, ValueEnum};
 use crate::cmd::output::Output;
 use crate::cmd::release::api::seconds;
 use crate::cmd::release::cluster::Cluster;
-use crate::cmd::release::wait;
 use error::ApplyError;
-use first::First;
+use first::{First, changes_objects};
 use request::{Request, RequestArgs, Watch};
 use sources::{Manifests, SourceArgs, Sources};
 
@@ -128,7 +127,7 @@ async fn apply(
         err!("{}", plan.lines(""));
         return Ok(());
     }
-    let Some(recorded) = applied.release else {
+    let Some(recorded) = &applied.release else {
         return if request.watch.wait { Err(ApplyError::Unrecorded) } else { Ok(()) };
     };
     let RevisionId { namespace, name, revision } = &recorded.id;
@@ -138,10 +137,7 @@ async fn apply(
         (false, _) => ", unchanged",
     };
     cluster.note(format!("Release {namespace}/{name}: revision {revision}{remark}."));
-    if request.watch.wait {
-        wait::until_healthy(cluster, &recorded.id).await?;
-    }
-    first.finish(&plan, &recorded.id).await
+    first.finish(&plan, &recorded.id, recorded.created && changes_objects(&applied)).await
 }
 
 /// Without the hooks for rollbacks and deletions, which kubectl would start at once.

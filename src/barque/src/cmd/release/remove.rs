@@ -17,7 +17,7 @@ pub struct RemoveArgs {
     /// Run all checks on the server, but change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// What to do about Helm's delete hooks [default: run them if you applied them, and otherwise refuse].
+    /// What to do about Helm's delete hooks [default: run them if you applied them, and otherwise skip them].
     #[arg(long, value_enum)]
     hooks: Option<Choice>,
 }

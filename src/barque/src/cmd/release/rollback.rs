@@ -30,7 +30,7 @@ pub struct ReleaseRollbackArgs {
     /// Wait until the restored workloads are healthy.
     #[arg(long)]
     wait: bool,
-    /// What to do about Helm's rollback hooks [default: run them if you applied them, and otherwise refuse].
+    /// What to do about Helm's rollback hooks [default: run them if you applied them, and otherwise skip them].
     #[arg(long, value_enum)]
     hooks: Option<Choice>,
     #[command(flatten)]
@@ -45,7 +45,11 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     // The same command has left hooks unfinished.
     if let Some(head) = revisions.last().filter(|head| head.undoes.is_some() && !args.dry_run)
         && args.to.is_none_or(|to| head.message == format!("rollback to revision {to}"))
-        && Summary::read(remote, &head.id).await?.runs().iter().any(|run| run.is_unfinished())
+        && Summary::read(remote, &head.id)
+            .await?
+            .runs()
+            .iter()
+            .any(|run| run.phase == "post-rollback" && run.is_unfinished())
     {
         let hooks = Stored::open(remote, &head.id, "rollback", args.hooks).await?;
         return finish(&cluster, &hooks, &head.id, args.wait).await;
@@ -70,11 +74,25 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     finish(&cluster, &hooks, &recorded.id, args.wait).await
 }
 
-async fn finish(cluster: &Cluster, hooks: &Stored<'_>, id: &RevisionId, waits: bool) -> Result<(), ReleaseError> {
-    if waits {
-        wait::until_healthy(cluster, id).await?;
+/// Waits, if asked to, until a revision's post hooks may run. Returns a failure that leaves its workloads healthy.
+pub async fn until_in_place(
+    cluster: &Cluster,
+    id: &RevisionId,
+    waits: bool,
+) -> Result<Option<ReleaseError>, ReleaseError> {
+    if !waits {
+        return Ok(None);
     }
-    Ok(hooks.after(id).await?)
+    let Err(error) = wait::until_healthy(cluster, id).await else { return Ok(None) };
+    let stays =
+        matches!(&error, ReleaseError::Failed { message, .. } if message.ends_with("; a rollback would not fix that"));
+    if stays { Ok(Some(error)) } else { Err(error) }
+}
+
+async fn finish(cluster: &Cluster, hooks: &Stored<'_>, id: &RevisionId, waits: bool) -> Result<(), ReleaseError> {
+    let failure = until_in_place(cluster, id, waits).await?;
+    hooks.after(id).await?;
+    failure.map_or(Ok(()), Err)
 }
 
 /// The newest revision, and the one to go back to. A rollback is undone only on request: whoever

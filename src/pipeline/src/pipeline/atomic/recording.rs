@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::action::Action;
 use super::ownership::{Handover, Touched};
+use super::resolve::resolve;
 use super::stage::Stage;
 use super::{Change, Item, MAX_STORED_BYTES, addresses};
 use crate::admission::NAMESPACES;
@@ -154,7 +155,23 @@ impl Pipeline {
     ) -> Result<Intent, StatusError> {
         let keys: Vec<Key> = addresses(items).map(|address| address.key.clone()).collect();
         let intent = Intent { field_manager: request.field_manager.to_string(), policy, waits, ..Intent::default() };
-        Ok(match identify(asked, &keys, &releases::all_heads(&self.store.view().snapshot())?) {
+        let snapshot = self.store.view().snapshot();
+        let mut heads = releases::all_heads(&snapshot)?;
+        let identity = identify(asked, &keys, &heads);
+        // A part of a release may have some of its hooks, which are no members.
+        for head in heads.iter_mut().filter(|head| asked.is_default && head.message != "removal") {
+            let Some(hooks) = head.hooks(&snapshot)? else { continue };
+            let found = resolve(&hooks.objects, &hooks.namespace, &self.registry(), &snapshot);
+            head.objects.extend(found.iter().flatten().map(|address| Member {
+                storage: address.key.resource.to_string(),
+                namespace: address.key.object.namespace.to_string(),
+                name: address.key.object.name.to_string(),
+                applied: true,
+                ..Member::default()
+            }));
+        }
+        let part = identify(asked, &keys, &heads).ok().filter(|it| it.is_partial);
+        Ok(match part.map_or(identity, Ok) {
             Ok(Identity { namespace, name, is_partial }) => Intent { namespace, name, is_partial, ..intent },
             Err(why) => Intent { ambiguity: Some(why), ..intent },
         })
@@ -381,9 +398,8 @@ fn stage_revision(
     let mut next = intent.hooks.clone();
     if let Some(mut head) = head {
         let previous = head.hooks(&stage.base)?.unwrap_or_default();
-        if intent.is_partial && next.objects.is_empty() {
-            next = hooks::continued(previous.clone());
-            next.runs.extend_from_slice(&intent.hooks.runs);
+        if intent.is_partial {
+            next = hooks::merged(previous.clone(), &next);
         }
         let is_repeat = contents.is_empty() && intent.undoing.is_none() && head.objects == release.objects;
         if is_repeat && hooks::is_repeat(&next, &previous) && (is_open(&head) || !intent.waits) {

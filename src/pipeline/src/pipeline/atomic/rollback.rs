@@ -75,6 +75,10 @@ impl Pipeline {
             // The leader runs no hooks.
             let outcome = if request.actor_term.is_some() { Skipped } else { Pending };
             intent.hooks = releases::hooks::inherited(hooks, "post-rollback", latest + 1, outcome);
+            // The next apply finishes the install.
+            let mut open = releases::hooks::continued(head.hooks(&snapshot)?.unwrap_or_default()).runs;
+            open.retain(|run| run.phase == "post-install");
+            intent.hooks.runs.extend(open);
         }
         let items = self.undo_items(request, &snapshot, undone, changes, &mut intent)?;
         Ok((items, intent))

@@ -1,10 +1,11 @@
 //! The record of a revision's hooks. It has a table of its own, because earlier versions rewrite a revision
 //! without the fields that they do not know.
 
-use barque_api::hooks::{Hooks, Outcome, Run};
+use barque_api::hooks::{Hooks, Outcome, Run, name};
 use barque_api::{Reason, StatusError};
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Op, RequestId, Snapshot, Txn, TxnOutcome};
+use serde_json::{Value, json};
 
 use super::record::Release;
 use crate::pipeline::{Pipeline, RequestContext};
@@ -35,6 +36,37 @@ pub fn inherited(mut hooks: Hooks, phase: &str, revision: u64, outcome: Outcome)
 pub fn continued(mut hooks: Hooks) -> Hooks {
     hooks.runs.retain(Run::is_unfinished);
     hooks
+}
+
+/// The hooks after an apply of a part of the release.
+pub fn merged(previous: Hooks, part: &Hooks) -> Hooks {
+    let id = |hook: &Value, default: &str| {
+        (name(hook), hook["metadata"]["namespace"].as_str().unwrap_or(default).to_owned())
+    };
+    let mut all = continued(previous);
+    if all.objects.is_empty() {
+        return part.clone();
+    }
+    all.runs.retain(|run| !part.objects.iter().any(|hook| run.is_of(hook)));
+    all.runs.extend_from_slice(&part.runs);
+    for hook in &part.objects {
+        if all.objects.contains(hook) {
+            continue;
+        }
+        // Neither user vouches for the other's manifests.
+        if all.author != part.author {
+            all.author.clear();
+        }
+        let (own, mut hook) = (id(hook, &part.namespace), hook.clone());
+        if id(&hook, &all.namespace) != own && hook["metadata"].is_object() {
+            hook["metadata"]["namespace"] = json!(own.1);
+        }
+        match all.objects.iter().position(|known| id(known, &all.namespace) == own) {
+            Some(at) => all.objects[at] = hook,
+            None => all.objects.push(hook),
+        }
+    }
+    all
 }
 
 /// Whether `next` needs no new revision.
@@ -73,6 +105,24 @@ impl Pipeline {
         match self.quorum.propose(&*self.store, txn, self.timeout(request)).await? {
             TxnOutcome::Committed { .. } => Ok(()),
             _ => Err(StatusError::new(Reason::ServiceUnavailable, "the record of the hooks has changed; try again")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_keeps_the_other_hooks_without_vouching_for_them() {
+        let by = |author: &str, objects: &[(&str, u8)]| -> Hooks {
+            let objects: Vec<_> =
+                objects.iter().map(|(name, spec)| json!({"metadata": {"name": name}, "spec": spec})).collect();
+            serde_json::from_value(json!({"author": author, "objects": objects})).unwrap()
+        };
+        for (user, spec, author) in [("ann", 2, "ann"), ("bob", 1, "ann"), ("bob", 2, "")] {
+            let all = merged(by("ann", &[("a", 1), ("b", 1)]), &by(user, &[("a", spec)]));
+            assert_eq!(all, by(author, &[("a", spec), ("b", 1)]));
         }
     }
 }

@@ -17,11 +17,6 @@ pub enum HookError {
     Foreign { hook: String, release: String },
     #[error("{0} has an invalid record of its inputs; delete it, and it runs again")]
     Inputs(String, #[source] serde_json::Error),
-    #[error(
-        "{author:?} applied hooks that would run with your rights; pass --hooks run or --hooks skip. \
-         `kubectl get --raw '{path}'` shows them"
-    )]
-    Untrusted { author: String, path: String },
     #[error("revision {revision} is in place, but its hooks are unfinished; repeat the command to finish them")]
     Unfinished { revision: u64, source: Box<HookError> },
 }

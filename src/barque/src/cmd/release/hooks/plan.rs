@@ -63,12 +63,22 @@ pub fn steps(objects: &[Value]) -> Vec<Vec<usize>> {
     steps.into_values().collect()
 }
 
+fn is_custom(object: &Value) -> bool {
+    let (group, _) = barque_api::resource::split_api_version(object.text("apiVersion"));
+    group.contains('.') && !group.ends_with(".k8s.io")
+}
+
+/// Whether its existence shows that an application is installed.
+pub fn may_be_workload(object: &Value) -> bool {
+    object["spec"]["template"].is_object() || object["spec"]["jobTemplate"].is_object() || is_custom(object)
+}
+
 /// Whether a deletion policy applies to a hook. Custom objects are spared, because they may own claims.
 pub fn is_deleted(hook: &Value, policy: &str) -> bool {
     let (group, _) = barque_api::resource::split_api_version(hook.text("apiVersion"));
     let may_hold_data = matches!(hook.text("kind"), "PersistentVolumeClaim" | "PersistentVolume" | "StatefulSet")
         || group.ends_with("snapshot.storage.k8s.io")
-        || (group.contains('.') && !group.ends_with(".k8s.io"));
+        || is_custom(hook);
     let policies = entries(hook, POLICY);
     let is_asked = if policies.is_empty() { policy == BEFORE_CREATION } else { policies.iter().any(|it| it == policy) };
     is_asked && is_hook(hook) && !may_hold_data && entries(hook, "helm.sh/resource-policy") != ["keep"]
@@ -139,6 +149,13 @@ mod tests {
         let [b, a, c] = ["b", "a", "c"].map(|name| hook("Pod", name, "pre-install"));
         let objects = [b, a, hook("Secret", "z", "pre-install"), with(c, WEIGHT, "-5")];
         assert_eq!(steps(&objects), [[3], [2], [1], [0]]);
+    }
+
+    #[test]
+    fn cron_jobs_and_custom_objects_show_an_installation() {
+        assert!(may_be_workload(&json!({"apiVersion": "batch/v1", "spec": {"jobTemplate": {}}})));
+        assert!(may_be_workload(&json!({"apiVersion": "postgresql.cnpg.io/v1"})));
+        assert!(!may_be_workload(&json!({"apiVersion": "rbac.authorization.k8s.io/v1"})));
     }
 
     #[test]

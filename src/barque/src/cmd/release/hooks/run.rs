@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{ReportHooks, RevisionId};
-use barque_api::hooks::{Outcome, Run, is_hook, name};
+use barque_api::hooks::{Outcome, Run, entries, is_hook, name};
 use barque_api::validation::Fields as _;
 use barque_api::world::World;
 use barque_process::errln;
@@ -21,6 +22,10 @@ use super::plan::{self, State, is_deleted, is_task, state};
 const POLL: Duration = Duration::from_millis(500);
 /// How long a task must be idle to be replaced. A Pod's status lags behind its containers.
 const IDLE: Duration = Duration::from_secs(5);
+/// How long a database's claim may take to appear.
+const CLAIM_DELAY: Duration = Duration::from_secs(30);
+/// How validation says that a field cannot be updated.
+const IMMUTABLE: [&str; 5] = ["immutable", "cannot change", "may not change", "may not be changed", "updates to "];
 const STAMP: &str = "barque.dev/hook-run";
 const TTL: &str = "ttlSecondsAfterFinished";
 /// The field manager of copies.
@@ -36,8 +41,8 @@ pub struct Runner<'a> {
     pub timeout: Duration,
     /// The ConfigMaps and Secrets of the apply that follows, by [`id`].
     pub contents: BTreeMap<String, Content>,
-    /// The claims of the databases that run first.
-    pub claims: Vec<Value>,
+    /// The claims of the databases that run first, each with its database's weight.
+    pub claims: Vec<(Option<i64>, Value)>,
 }
 
 fn stamp(object: &Value) -> &str {
@@ -144,10 +149,8 @@ impl<'a> Runner<'a> {
                 self.start(object, live).await?;
                 continue;
             }
-            if let Some(live) = live.filter(|_| is_deleted(object, plan::BEFORE_CREATION))
-                && (stamp(&live) != stamp(object) || self.client.differs(object).await?)
-            {
-                self.remove(&live, "Background").await?;
+            if let Some(live) = live.filter(|_| is_deleted(object, plan::BEFORE_CREATION)) {
+                self.update_or_remove(object, &live).await?;
             }
             plain.push(object.clone());
         }
@@ -157,6 +160,40 @@ impl<'a> Runner<'a> {
                 None => return Err(self.stopped(task, "was deleted", true)),
                 Some(State::Failed(why)) => return Err(self.stopped(task, &format!("has failed: {why}"), true)),
                 Some(_) => errln!("{}{} is complete.", self.prefix, name(task)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates a live hook that is no task, or removes it if its policy or an immutable field requires that.
+    async fn update_or_remove(&self, hook: &Value, live: &Value) -> Result<(), HookError> {
+        // Like a replacement, it meets no conflicts.
+        let (forced, alone) = (Client { force: true, ..self.client }, std::slice::from_ref(hook));
+        let is_replaced = match forced.apply(alone, true).await {
+            Err(CallError::Refused { code: 422, message, .. }) if IMMUTABLE.iter().any(|it| message.contains(*it)) => {
+                true
+            }
+            tried => {
+                tried?.items.iter().any(|item| item.result != "unchanged") && !entries(hook, plan::POLICY).is_empty()
+            }
+        };
+        if is_replaced || !live["metadata"]["deletionTimestamp"].is_null() {
+            return self.remove(live, "Background").await;
+        }
+        Runner::new(forced, self.prefix, self.timeout).apply(alone).await
+    }
+
+    /// Waits for the claims of the databases that precede a task, so that it can record their uids.
+    async fn await_claims(&self, task: &Value) -> Result<(), HookError> {
+        let deadline = Instant::now() + CLAIM_DELAY.min(self.timeout);
+        for (_, claim) in self.claims.iter().filter(|(weight, _)| *weight <= plan::weight(task)) {
+            while self.look_up(claim).await? == Some(None) {
+                if Instant::now() >= deadline {
+                    let (prefix, claim) = (self.prefix, name(claim));
+                    errln!("{prefix}Warning: {claim} does not exist, so replacing it does not rerun {}", name(task));
+                    break;
+                }
+                sleep(POLL).await;
             }
         }
         Ok(())
@@ -178,7 +215,7 @@ impl<'a> Runner<'a> {
 
     fn inputs(&self, task: &Value) -> BTreeMap<String, Value> {
         let named = inputs::named(task, self.client.namespace).into_iter().map(|(_, input)| input);
-        named.chain(self.claims.iter().cloned()).map(|input| (id(&input, ""), input)).collect()
+        named.chain(self.claims.iter().map(|(_, claim)| claim.clone())).map(|input| (id(&input, ""), input)).collect()
     }
 
     /// The live input, if the user may read it.
@@ -199,10 +236,16 @@ impl<'a> Runner<'a> {
             return Ok(true);
         }
         let (then, copier) = (Inputs::of(live)?, Client { manager: COPIER, ..self.client });
+        let named = inputs::named(task, self.client.namespace);
         for (id, input) in self.inputs(task) {
+            // A database that came after the task says nothing about it.
+            if named.iter().all(|(_, own)| *own != input) && then.versions.get(&id).is_none_or(String::is_empty) {
+                continue;
+            }
             let has_changed = match (self.contents.get(&id), then.copies.get(&id)) {
                 (Some(content), Some(copy)) => copier.differs(&content.copy(&input, copy)).await?,
-                (Some(content), None) => content.changes,
+                // It has moved into the files: the apply gives it a new version, and there is no copy to compare.
+                (Some(content), None) => content.changes || then.versions.contains_key(&id),
                 (None, _) => {
                     self.look_up(&input).await?.is_some_and(|now| then.has_changed(live, &input, now.as_ref()))
                 }
@@ -229,6 +272,7 @@ impl<'a> Runner<'a> {
                 self.remove(&live, if state(&live) == State::Unfinished { "Foreground" } else { "Background" }).await?;
             }
         }
+        self.await_claims(&task).await?;
         let (mut record, mut copies) = (Inputs::default(), Vec::new());
         for (id, input) in self.inputs(&task) {
             if let Some(content) = self.contents.get(&id) {

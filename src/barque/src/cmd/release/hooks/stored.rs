@@ -98,11 +98,18 @@ impl<'a> Stored<'a> {
     ) -> Result<Self, HookError> {
         let mut stored = Self { remote, operation, summary: Summary::read(remote, id).await?, hooks: None };
         if stored.summary.hooks.is_some() && choice != Some(Choice::Skip) {
-            let (hooks, is_own) = read(remote, id).await?;
-            if !is_own && choice.is_none() && hooks.objects.iter().any(|hook| accompanies(hook, operation)) {
-                return Err(HookError::Untrusted { author: hooks.author, path: route(id).encode().target });
+            let is_due = |hooks: &Hooks| hooks.objects.iter().any(|hook| accompanies(hook, operation));
+            match read(remote, id).await {
+                Ok((hooks, false)) if choice.is_none() && is_due(&hooks) => errln!(
+                    "Warning: the {operation} hooks are skipped, because another user applied hooks of this release. \
+                     `--hooks run` runs them with your rights, and `kubectl get --raw '{}'` shows them",
+                    route(id).encode().target
+                ),
+                Err(CallError::Refused { code: 403 | 404, message, .. }) if choice.is_none() => {
+                    errln!("Warning: any {operation} hooks are skipped: {message}. `--hooks run` needs to read them");
+                }
+                found => stored.hooks = Some(found?.0),
             }
-            stored.hooks = Some(hooks);
         }
         Ok(stored)
     }
@@ -144,7 +151,7 @@ impl<'a> Stored<'a> {
         if let Some(hooks) = &self.hooks {
             return self.runner(hooks).finish(id, &format!("post-{}", self.operation), &runs, &hooks.objects).await;
         }
-        runs.retain(Run::is_unfinished);
+        runs.retain(|run| run.is_unfinished() && run.phase.ends_with(self.operation));
         for run in &mut runs {
             run.outcome = Outcome::Skipped;
         }
