@@ -160,8 +160,7 @@ impl Revisions {
         let mut unserved = if is_up { self.pipeline.unserved(snapshot, head) } else { Unserved::default() };
         if !unserved.problems.is_empty() {
             // What a rollback would not fix counts last, so that it does not end the watch over the workloads.
-            let lasting = self.pipeline.unserved(&rollout.baseline.over(snapshot), head).problems;
-            states.extend(unserved.problems.extract_if(.., |problem| !lasting.contains(problem)));
+            states.extend(unserved.take_new(&self.pipeline.unserved(&rollout.baseline.over(snapshot), head)));
         }
         let moment = rollout.judge.moment(self.started, head.created, now);
         let reason = match rollout.judge.judge(&states, head.policy, moment) {

@@ -146,19 +146,21 @@ async fn follow(
         }
     };
     update(remote, &pod_path(pod), "barque-run", open_gate).await?;
-    wait(remote, pod, timeout, |_| Some(())).await?;
-    let outcome = match streams.connect(remote, pod, text(pod, "/metadata/annotations/barque.dev~1one-off"), &[]).await
-    {
-        Ok(_) => wait(remote, pod, timeout, |code| code).await,
-        Err(error) if streams.tty || matches!(error, StreamError::Local(_)) => return Err(error.into()),
-        Err(error) => Err(error.into()),
-    };
     // A master's failure must not kill a migration.
-    outcome.map_err(|error| RunError::Detached {
-        namespace,
+    let detached = |error: RunError| RunError::Detached {
+        namespace: namespace.clone(),
         pod: text(pod, "/metadata/name").to_owned(),
         source: Box::new(error),
-    })
+    };
+    match wait(remote, pod, timeout, |_| Some(())).await {
+        Err(error @ RunError::Call(_)) => return Err(detached(error)),
+        started => started?,
+    }
+    match streams.connect(remote, pod, text(pod, "/metadata/annotations/barque.dev~1one-off"), &[]).await {
+        Ok(_) => wait(remote, pod, timeout, |code| code).await.map_err(detached),
+        Err(error @ StreamError::Local(_)) => Err(error.into()),
+        Err(error) => Err(detached(error.into())),
+    }
 }
 
 /// Never forced: a twin may start only once the node has stopped it.

@@ -178,9 +178,9 @@ impl Team<'_> {
         }
         let count = |key: &str| Some(Quantity::from_json(hard.get(key)?).ok()?.value());
         let implied = settings.load_balancers.zip(count(NODE_PORTS)).map(|(balancers, ports)| {
-            // Node ports that came only with load balancers go with them.
+            // Node ports that came only with load balancers go with them. Zero asks for no open port at all.
             let were_implied = count(BALANCERS).and_then(|it| it.checked_mul(NODE_PORTS_PER_BALANCER)) == Some(ports);
-            (i64::from(balancers) * NODE_PORTS_PER_BALANCER).max(if were_implied { 0 } else { ports })
+            (i64::from(balancers) * NODE_PORTS_PER_BALANCER).max(if were_implied || balancers == 0 { 0 } else { ports })
         });
         let named = [
             (CPU, settings.cpu.clone()),
@@ -261,7 +261,8 @@ mod tests {
     #[test]
     fn load_balancers_bring_node_ports_and_take_only_those_away() {
         for (before, flags, expected) in [
-            ("", "--load-balancers 0", "30"),
+            ("", "--load-balancers 0", "0"),
+            ("", "--load-balancers 1", "30"),
             ("", "--load-balancers 10", "40"),
             ("--load-balancers 2 --node-ports 8", "--load-balancers 0", "0"),
         ] {

@@ -21,6 +21,16 @@ pub struct Unserved {
     pub warnings: Vec<String>,
 }
 
+const ADDON_DOWN: &str = "the ingress add-on does not serve; see `barque cluster status`";
+
+impl Unserved {
+    /// Takes out the problems that a rollback would fix, given what `earlier` specs would leave unserved.
+    pub fn take_new(&mut self, earlier: &Self) -> Vec<(String, Health)> {
+        let is_clusters = |health: &Health| matches!(health, Health::Waiting(why) if why == ADDON_DOWN);
+        self.problems.extract_if(.., |it| !is_clusters(&it.1) && !earlier.problems.contains(it)).collect()
+    }
+}
+
 enum Flaw {
     Warning(String),
     /// A controller may still fix it.
@@ -178,7 +188,7 @@ impl Scope<'_> {
         let addon = ports::addon(self.snapshot).zip(self.forecasts.get(&ObjectName::new(ADDON.0, ADDON.1)));
         match addon.filter(|_| is_ours) {
             Some((deployment, service)) if !is_available(deployment) || !service.is_served => {
-                Some(Flaw::Waiting("the ingress add-on does not serve; see `barque cluster status`".to_owned()))
+                Some(Flaw::Waiting(ADDON_DOWN.to_owned()))
             }
             _ if has_address(ingress) => None,
             Some(_) => Some(Flaw::Waiting("it has no address yet".to_owned())),
