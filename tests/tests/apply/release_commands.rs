@@ -148,6 +148,17 @@ async fn a_migration_follows_its_script(shell: &Shell, client: &Client) {
     }
 }
 
+async fn an_invalid_hook_leaves_the_live_one(shell: &Shell, client: &Client) {
+    for (key, succeeds) in [("a", true), ("a b", false)] {
+        let metadata = json!({"annotations": {"helm.sh/hook": "pre-install,pre-upgrade"}});
+        let hook =
+            object("v1/ConfigMap", "fixed", json!({"metadata": metadata, "immutable": true, "data": {key: "1"}}));
+        shell.write("fixed.json", &[config_map("beside-fixed", "1"), hook]);
+        started(shell.run("apply -f fixed.json").await, succeeds);
+        assert_eq!(find(client, "default/configmaps/fixed").await.unwrap()["data"]["a"], "1");
+    }
+}
+
 async fn hooks_run_in_their_phases(shell: &Shell, client: &Client) {
     let chart = |version: &str, exit_code: &str| {
         let mut values = config_map("values", version);
@@ -274,6 +285,7 @@ async fn one_release_goes_to_two_clusters() {
     a_migration_runs_first_and_once(&shell, &eu).await;
     a_release_is_looked_at_and_removed(&shell, &eu).await;
 
+    an_invalid_hook_leaves_the_live_one(&shell, &eu).await;
     tokio::join!(a_migration_follows_its_script(&shell, &eu), hooks_run_in_their_phases(&shell, &eu));
 
     // Each apply meets the rollouts of the one before.

@@ -58,7 +58,7 @@ pub enum Refusal {
     OneWriter(String),
     #[error(
         "{workload} must not run twice, and has the Pod {twin}. Use `barque exec`, pass --no-volumes if its data is \
-         not needed, or stop it first: kubectl -n {namespace} scale {workload} --replicas 0"
+         not needed, or stop it first: kubectl -n {namespace} scale {workload} --replicas 0, and later --replicas 1"
     )]
     Twin { workload: String, namespace: String, twin: String },
     #[error("an earlier run has not ended; wait, or end it: kubectl -n {namespace} delete pod {twin}")]

@@ -1,7 +1,7 @@
 //! `barque ps`.
 
-use barque_admin::routes::releases::RevisionId;
-use barque_process::out;
+use barque_admin::routes::releases::{Phase, RevisionId};
+use barque_process::{errln, out};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -104,6 +104,9 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
     let is_used_by_name = |route: &&Value| route["metadata"]["annotations"][barque_api::compose::ALL_PORTS].is_null();
     let routes: Vec<Value> = routes.iter().flatten().filter(is_used_by_name).map(addresses).collect();
     let RevisionId { namespace, name, revision } = &release.head.id;
+    if release.head.phase == Phase::Failed {
+        errln!("Warning: revision {revision} has failed: {}", release.head.message.replace(char::is_control, " "));
+    }
     if args.output == Output::Json {
         let all = json!({"namespace": namespace, "name": name, "revision": revision, "workloads": workloads, "addresses": routes});
         out!("{all:#}\n");

@@ -178,6 +178,17 @@ impl<'a> Runner<'a> {
             }
         };
         if is_replaced || !live["metadata"]["deletionTimestamp"].is_null() {
+            // A valid update may be no valid object by itself. These two kinds cannot exist under a second name.
+            if !matches!(hook.text("kind"), "Service" | "APIService") {
+                let mut trial = hook.clone();
+                trial["metadata"]["name"] =
+                    json!(format!("{:.40}-trial", hook["metadata"].text("name")).replace(".-", "-"));
+                // A quota or a role may refuse only the second name.
+                match forced.apply(&[trial], true).await {
+                    Ok(_) | Err(CallError::Refused { code: 403, .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
             return self.remove(live, "Background").await;
         }
         Runner::new(forced, self.prefix, self.timeout).apply(alone).await
