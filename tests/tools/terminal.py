@@ -32,8 +32,7 @@ def expect_size(rows):
 
 
 def start():
-    shell = subprocess.Popen(sys.argv[1:], stdin=terminal, stdout=terminal, stderr=terminal, start_new_session=True,
-                             preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0))
+    shell = subprocess.Popen(["setsid", "--ctty", *sys.argv[1:]], stdin=terminal, stdout=terminal, stderr=terminal)
     expect("", "# ")
     return shell
 
