@@ -14,7 +14,7 @@ keyboard, terminal = os.openpty()
 original = termios.tcgetattr(terminal)
 
 
-def expect(keys, wanted):
+def expect(keys: str, wanted: str) -> None:
     os.write(keyboard, keys.encode())
     seen, deadline = b"", time.monotonic() + TIMEOUT_SECONDS
     while wanted.encode() not in seen:
@@ -22,22 +22,22 @@ def expect(keys, wanted):
         seen += os.read(keyboard, 1)
 
 
-def resize(rows):
+def resize(rows: int) -> None:
     fcntl.ioctl(keyboard, termios.TIOCSWINSZ, struct.pack("4H", rows, 200, 0, 0))
 
 
-def expect_size(rows):
+def expect_size(rows: int) -> None:
     expect(f"until stty size | grep ^{rows}; do sleep 1; done\r", f"{rows} 200")
     expect("", "# ")
 
 
-def start():
+def start() -> subprocess.Popen[bytes]:
     shell = subprocess.Popen(["setsid", "--ctty", *sys.argv[1:]], stdin=terminal, stdout=terminal, stderr=terminal)
     expect("", "# ")
     return shell
 
 
-def expect_exit(shell, code):
+def expect_exit(shell: subprocess.Popen[bytes], code: int) -> None:
     assert shell.wait(TIMEOUT_SECONDS) == code, shell.returncode
     assert termios.tcgetattr(terminal) == original
     termios.tcflush(keyboard, termios.TCIFLUSH)
