@@ -11,11 +11,11 @@ import email.policy
 import json
 import ssl
 
-from aiosmtpd.smtp import SMTP, AuthResult
+from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword
 
 
 class Printer:
-    async def handle_DATA(self, _server, _session, envelope):
+    async def handle_DATA(self, _server: object, _session: object, envelope: Envelope) -> str:
         mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
         body = mail.get_content().replace("\r\n", "\n").rstrip()
         fields = {"from": envelope.mail_from, "to": envelope.rcpt_tos, "subject": mail["Subject"], "body": body}
@@ -23,21 +23,21 @@ class Printer:
         return "250 OK"
 
 
-async def serve(args):
+async def serve(args: argparse.Namespace) -> None:
     context = None
     if args.tls != "none":
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(args.cert, args.key)
     starttls = args.tls == "starttls"
 
-    def authenticate(_server, _session, _envelope, _mechanism, data):
+    def authenticate(_server: object, _session: object, _mail: object, _how: str, data: LoginPassword) -> AuthResult:
         login = f"{data.login.decode()}:{data.password.decode()}"
         if login == args.login:
             return AuthResult(success=True)
         # Echoes the password, so that a test notices a client that logs replies.
         return AuthResult(success=False, handled=False, message=f"535 5.7.8 {login} is wrong")
 
-    def session():
+    def session() -> SMTP:
         return SMTP(
             Printer(),
             hostname="mail.test",
