@@ -24,7 +24,7 @@ struct Latest {
     health: Option<Health>,
 }
 
-/// A scrape gets the latest findings and starts the next check, so a cluster that nobody scrapes does no work.
+/// A scrape gets the latest findings and starts the next check, so it never waits for one.
 pub struct FindingsMetric {
     paths: Arc<ClusterPaths>,
     latest: Arc<Mutex<Latest>>,
