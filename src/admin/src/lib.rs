@@ -11,6 +11,7 @@ pub mod context;
 pub mod document;
 pub mod expiry;
 pub mod findings;
+pub mod images;
 pub mod join;
 pub mod kubeconfig;
 pub mod masters;

@@ -10,6 +10,7 @@ use barque_upgrade::Report;
 use serde_json::Value;
 
 use crate::backups::{BackupList, MasterBackups, Taken};
+use crate::images::{ImageDefaults, ImageList, NewImage, Position, Replication, Resolution, TagQuery, Upload};
 use crate::join::{Admitted, Asked, NodeAsked};
 use crate::messages::CancelledCa;
 use crate::messages::*;
@@ -194,6 +195,29 @@ routes! {
     #[non_exhaustive]
     VerifyVolumeBackups { namespace: String, claim: String } =
         POST "/volume-backups/{namespace}/{claim}/verify" => 202 ClaimBackups, Authenticated, Always;
+
+    /// The cluster's settings that commands follow.
+    #[non_exhaustive]
+    GetImageDefaults {} = GET "/images/defaults" => 200 ImageDefaults, Authenticated, Always;
+    /// The shipped images of a namespace, or of all. As for the next five, the handler authorizes by the namespace's workloads.
+    #[non_exhaustive]
+    ListImages { namespace: String } = GET "/images" => 200 ImageList, Authenticated, Always;
+    /// Begins or resumes an upload. A dry run only checks the platform and the namespace's limit.
+    #[non_exhaustive]
+    BeginImage { dry_run: bool } body: NewImage = POST "/images" => 200 Upload, Authenticated, Always;
+    /// Passes a chunk of a file on to the node. The response says where to go on.
+    #[non_exhaustive]
+    WriteImage { image: String, node: String, file: String, offset: u64, gzip: bool } body: Raw =
+        PUT "/images/chunks" => 200 Position, Authenticated, Always;
+    /// Has the node load the image, and copies it to a second zone. It waits a few seconds, and is repeated until it is done.
+    #[non_exhaustive]
+    CommitImage { image: String, node: String } = POST "/images/commit" => 200 Replication, Authenticated, Always;
+    /// Deletes an image that nothing needs; with `incomplete`, only if its upload never ended. The response is what was deleted.
+    #[non_exhaustive]
+    DeleteImage { image: String, incomplete: bool } = DELETE "/images" => 200 ImageList, Authenticated, Always;
+    /// What a tag stands for now. It pulls nothing, so dry runs use it too.
+    #[non_exhaustive]
+    ResolveTag { namespace: String } body: TagQuery = POST "/images/resolve" => 200 Resolution, Authenticated, Always;
 
     /// The versions of the cluster's settings, redacted. Like the next two, it needs no quorum.
     #[non_exhaustive]

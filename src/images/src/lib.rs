@@ -13,6 +13,7 @@ mod progress;
 mod puller;
 mod records;
 mod reference;
+pub mod shipped;
 mod store;
 
 pub use engine::{Engine, Error, Image, Progress};

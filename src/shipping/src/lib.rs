@@ -1,0 +1,1 @@
+//! The masters' part in images that reach a node without a registry (RFD 0027).
