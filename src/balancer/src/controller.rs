@@ -214,8 +214,7 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
             return None;
         }
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);
-        let namespace = picture.find("namespaces", "", &record.key().object.namespace);
-        request.yields_to_traefik = namespace.is_some_and(|it| it.object().label("barque.dev/team").is_some())
+        request.yields_to_traefik = barque_teams::review::team(picture, &record.key().object.namespace).is_some()
             && picture.find("ingressclasses.networking.k8s.io", "", "traefik").is_some();
         if let Some(local) = &mut request.local {
             let slices = self.slices.lookup(&picture.view, picture, &request.name);

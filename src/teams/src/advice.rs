@@ -7,9 +7,8 @@ use barque_api::Object;
 use barque_store::Snapshot;
 
 use crate::hosts::{self, Refusal};
-use crate::review::{LABEL, NAME};
+use crate::review::{self, NAME};
 use crate::rights::Right;
-use crate::stored::NAMESPACES;
 
 /// The name of a team's ResourceQuota for the system's priority classes.
 pub const PRIORITY_QUOTA: &str = "team-priority";
@@ -23,9 +22,7 @@ pub struct Advice<'a> {
 impl<'a> Advice<'a> {
     /// For a namespace.
     pub fn of(snapshot: &'a Snapshot, namespace: &str) -> Self {
-        let Some(record) = snapshot.find(NAMESPACES, "", namespace) else { return Self { team: None } };
-        let namespace: &Object = record.object();
-        Self { team: namespace.label(LABEL).is_some().then_some(namespace) }
+        Self { team: review::team(snapshot, namespace) }
     }
 
     /// Whether the namespace is a team's.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use barque_api::Object;
 use barque_api::validation::Fields as _;
 use barque_store::Snapshot;
 
@@ -19,6 +20,12 @@ const PARTS: [(&str, &str); 3] = [
     ("limitranges", "LimitRange"),
     ("networkpolicies.networking.k8s.io", "NetworkPolicy"),
 ];
+
+/// The Namespace, if it is a team's.
+pub fn team<'a>(snapshot: &'a Snapshot, namespace: &str) -> Option<&'a Object> {
+    let namespace: &Object = snapshot.find(NAMESPACES, "", namespace)?.object();
+    namespace.label(LABEL).is_some().then_some(namespace)
+}
 
 /// See the module.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_scheduler::moves::{penalty, stranded};
 use barque_store::Snapshot;
+use barque_teams::review::team;
 
 pub const STRANDED: &str = "PodsCannotStart";
 /// A penalty is a problem only so long after the last failure. Later it is a precaution, which nobody should wait for.
@@ -37,16 +38,11 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp) {
     }
 }
 
-pub fn belongs_to_team(snapshot: &Snapshot, namespace: &str) -> bool {
-    let namespace = snapshot.find("namespaces", "", namespace);
-    namespace.is_some_and(|it| it.field(&["metadata", "labels", barque_teams::review::LABEL]).is_some())
-}
-
 /// It takes a look at all Pods. A team can cause this, so its Pods are among the applications.
 pub fn of_stranded_pods(snapshot: &Snapshot, now: Timestamp) -> Option<Finding> {
     let mut all = stranded(snapshot, now);
     all.retain(|_, pods| {
-        pods.retain(|pod| !belongs_to_team(snapshot, pod.split('/').next().unwrap_or_default()));
+        pods.retain(|pod| team(snapshot, pod.split('/').next().unwrap_or_default()).is_none());
         !pods.is_empty()
     });
     let (nodes, pods): (Vec<String>, Vec<Vec<String>>) = all.into_iter().unzip();

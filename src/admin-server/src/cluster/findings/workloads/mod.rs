@@ -90,7 +90,7 @@ fn position(health: &Health, kind: &Kind) -> Option<usize> {
 }
 
 fn may_open_finding(snapshot: &Snapshot, workload: &Workload<'_>) -> bool {
-    !super::placement::belongs_to_team(snapshot, &workload.record.key().object.namespace)
+    barque_teams::review::team(snapshot, &workload.record.key().object.namespace).is_none()
         && workload.record.field(&["spec", "paused"]).and_then(|it| it.as_bool()) != Some(true)
 }
 
