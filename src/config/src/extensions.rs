@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::images::ImagesConfig;
 use crate::notifications::NotificationsConfig;
 
 /// The options that [`ServerConfig`](crate::ServerConfig) and its sections lack. The default of each
@@ -23,6 +24,8 @@ pub struct Extensions {
     /// Whether an unfit master closes its clients' connections, besides ending their watches.
     #[serde(rename = "failover.drainUnfitMasters")]
     pub drain_unfit_masters: Option<bool>,
+    /// Copies and pins of images.
+    pub images: ImagesConfig,
     /// Where findings are sent.
     pub notifications: NotificationsConfig,
 }
@@ -38,6 +41,7 @@ impl Extensions {
             rebalance: Some(true),
             replace_stuck_pods: Some(true),
             drain_unfit_masters: Some(true),
+            images: ImagesConfig { copy_between_nodes: Some(true), pin_compose_projects: Some(true) },
             ..Self::default()
         }
     }

@@ -9,6 +9,7 @@ mod autoscaling;
 pub mod cluster_settings;
 mod connections;
 mod extensions;
+mod images;
 mod leadership;
 mod notifications;
 mod overlay;
@@ -38,6 +39,7 @@ pub use barque_settings::{
 pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
 pub use connections::ConnectionsConfig;
 pub use extensions::Extensions;
+pub use images::ImagesConfig;
 pub use leadership::LeadershipConfig;
 pub use notifications::NotificationsConfig;
 pub use overlay::Overlay;

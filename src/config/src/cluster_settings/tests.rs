@@ -121,7 +121,7 @@ mod later_options {
         assert_eq!(effective(&ClusterSettings::default(), json!({})).1.rebalance, None);
         let (unset, chosen) = (json!(Extensions::default()), json!(Extensions::for_new_cluster()));
         for (option, value) in chosen.as_object().unwrap() {
-            assert!(*value == unset[option] || unset[option].is_null(), "{option} must be an Option");
+            assert!([value, &json!(null), &json!({})].contains(&&unset[option]), "{option} must be an Option");
         }
         let (_, extensions, overridden) = effective(&new, json!({"rebalance": false}));
         assert_eq!((extensions.rebalance, overridden), (Some(false), vec!["failover.rebalance".to_owned()]));

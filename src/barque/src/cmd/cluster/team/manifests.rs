@@ -77,9 +77,10 @@ impl Team<'_> {
         let (name, hosts, pod_security, quota) = (self.name, self.hosts(), self.pod_security(), self.quota());
         let [cpu, memory, storage, balancers, node_ports] =
             [CPU, MEMORY, STORAGE, BALANCERS, NODE_PORTS].map(|key| quota[key].as_str().unwrap_or("unlimited"));
+        let images = self.image_storage().unwrap_or(limits::DEFAULT_IMAGE_BYTES);
         format!(
             "namespace {name}: {cpu} CPUs, {memory} of memory, {storage} of storage, {balancers} load balancers, \
-             Pod Security {pod_security}, hosts: {}\nnode ports: {node_ports}",
+             Pod Security {pod_security}, hosts: {}\nnode ports: {node_ports}\nimage storage: {images}",
             if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
         )
     }
@@ -131,6 +132,10 @@ impl Team<'_> {
         self.present.namespace["metadata"]["annotations"][key].as_str()
     }
 
+    fn image_storage(&self) -> Option<&str> {
+        self.settings.image_storage.as_deref().or_else(|| self.annotation(limits::IMAGE_BYTES))
+    }
+
     fn hosts(&self) -> Vec<String> {
         self.settings.hosts.clone().unwrap_or_else(|| {
             let listed = self.annotation(hosts::ANNOTATION).unwrap_or_default();
@@ -146,6 +151,9 @@ impl Team<'_> {
         let named = self.settings.max_hosts.map(|most| most.to_string());
         if let Some(most) = named.as_deref().or_else(|| self.annotation(limits::HOSTS.annotation)) {
             annotations[limits::HOSTS.annotation] = json!(most);
+        }
+        if let Some(size) = self.image_storage() {
+            annotations[limits::IMAGE_BYTES] = json!(size);
         }
         let metadata = json!({"name": self.name, "labels": labels, "annotations": annotations});
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
@@ -246,7 +254,9 @@ mod tests {
 
     #[test]
     fn a_team_changes_only_where_a_flag_says_so() {
-        let mut team = created("--load-balancers 0 --node-ports 0 --pod-security privileged --max-hosts 7");
+        let mut team =
+            created("--load-balancers 0 --node-ports 0 --pod-security privileged --max-hosts 7 --image-storage 1Gi");
+        assert_eq!(team.namespace["metadata"]["annotations"][limits::IMAGE_BYTES], "1Gi");
         team.quota["spec"]["hard"].as_object_mut().unwrap().remove(MEMORY);
         team.namespace["metadata"]["labels"][WARN] = json!("restricted");
         team.limit_range["spec"]["limits"][0]["max"] = json!({"cpu": "2"});

@@ -26,6 +26,9 @@ pub struct Settings {
     /// The sum of its claims' sizes; 50Gi for a new team.
     #[arg(long, value_parser = quantity)]
     pub storage: Option<String>,
+    /// The size of its shipped images together; 10Gi for a new team.
+    #[arg(long, value_name = "SIZE", value_parser = quantity)]
+    pub image_storage: Option<String>,
     /// How many LoadBalancer Services it may have, each with at least 4 node ports; 5 for a new team.
     #[arg(long, value_name = "COUNT")]
     pub load_balancers: Option<u16>,

@@ -1,0 +1,28 @@
+//! A master's section `images`.
+
+use serde::{Deserialize, Serialize};
+
+/// Copies and pins of images (RFD 0027). Shipping needs no setting.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ImagesConfig {
+    /// Whether a node that fails to pull an image gets another node's copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_between_nodes: Option<bool>,
+    /// Whether `barque apply` pins the images of Compose projects to digests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pin_compose_projects: Option<bool>,
+}
+
+impl ImagesConfig {
+    /// Whether `images.copyBetweenNodes` is on.
+    pub fn copies(self) -> bool {
+        self.copy_between_nodes == Some(true)
+    }
+
+    /// Whether `images.pinComposeProjects` is on.
+    pub fn pins(self) -> bool {
+        self.pin_compose_projects == Some(true)
+    }
+}
