@@ -148,12 +148,42 @@ async fn a_migration_follows_its_script(shell: &Shell, client: &Client) {
     }
 }
 
+async fn a_migration_follows_the_content_of_a_secret_outside_the_files(shell: &Shell) {
+    let mut job = task("grant", json!({"barque.dev/run-first": "true"}), "", "0");
+    job["spec"]["template"]["spec"]["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "outside"}}]);
+    shell.write("grant.json", std::slice::from_ref(&job));
+    for (label, password, expected) in [("a", PASSWORD, "grant"), ("b", PASSWORD, ""), ("b", "bmV3", "grant")] {
+        let secret = json!({"metadata": {"labels": {"synced": label}}, "data": {"password": password}});
+        shell.write("outside.json", &[object("v1/Secret", "outside", secret)]);
+        shell.run("apply -f outside.json").await.ok();
+        assert_eq!(started(shell.run("apply -f grant.json").await, true), expected);
+    }
+    // Its replacement is validated too.
+    job["spec"]["template"]["spec"]["containers"][0]["name"] = json!("No_Label");
+    shell.write("grant.json", &[job]);
+    assert!(shell.run("apply -f grant.json --dry-run").await.fails().contains("No_Label"));
+}
+
+async fn history_adds_the_current_project(shell: &Shell) {
+    let project = Shell { directory: shell.directory.join("wiki"), started: shell.started };
+    std::fs::create_dir(&project.directory).unwrap();
+    std::fs::copy(shell.directory.join("both"), project.directory.join("both")).unwrap();
+    std::fs::write(project.directory.join("compose.yaml"), "services: {web: {image: web}}").unwrap();
+    project.write("wiki.json", &[object("v1/Namespace", "wiki", json!({})), config_map("pages", "1")]);
+    project.run("apply -f wiki.json -n wiki").await.ok();
+    for (command, has_project) in [("history", true), ("history -n default", false), ("history -o json", false)] {
+        let listed = project.run(command).await.ok();
+        assert_eq!((listed.contains("shop"), listed.contains("wiki")), (true, has_project), "{command}");
+    }
+}
+
 async fn an_invalid_hook_leaves_the_live_one(shell: &Shell, client: &Client) {
     for (key, succeeds) in [("a", true), ("a b", false)] {
         let metadata = json!({"annotations": {"helm.sh/hook": "pre-install,pre-upgrade"}});
         let hook =
             object("v1/ConfigMap", "fixed", json!({"metadata": metadata, "immutable": true, "data": {key: "1"}}));
         shell.write("fixed.json", &[config_map("beside-fixed", "1"), hook]);
+        started(shell.run("apply -f fixed.json --dry-run").await, succeeds);
         started(shell.run("apply -f fixed.json").await, succeeds);
         assert_eq!(find(client, "default/configmaps/fixed").await.unwrap()["data"]["a"], "1");
     }
@@ -201,6 +231,9 @@ async fn hooks_run_in_their_phases(shell: &Shell, client: &Client) {
     shell.write("chart.json", &chart("3", "1"));
     let failure = shell.run(&format!("{apply} --rollback-on-failure")).await.fails();
     assert!(failure.contains("Rolling back revision"), "{failure}");
+    let history = shell.run("history chart").await.ok();
+    let undone = history.lines().rfind(|line| line.contains("RolledBack")).unwrap();
+    assert!(undone.contains("the post-upgrade hook job.batch/after had failed"), "{history}");
     assert_eq!(find(client, "default/configmaps/values").await.unwrap()["data"], chart("1", "0")[0]["data"]);
 }
 
@@ -286,6 +319,8 @@ async fn one_release_goes_to_two_clusters() {
     a_release_is_looked_at_and_removed(&shell, &eu).await;
 
     an_invalid_hook_leaves_the_live_one(&shell, &eu).await;
+    a_migration_follows_the_content_of_a_secret_outside_the_files(&shell).await;
+    history_adds_the_current_project(&shell).await;
     tokio::join!(a_migration_follows_its_script(&shell, &eu), hooks_run_in_their_phases(&shell, &eu));
 
     // Each apply meets the rollouts of the one before.

@@ -26,6 +26,7 @@ use crate::cmd::release::hooks::inputs::{self, Content, as_started, id};
 use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, is_task, state};
 use crate::cmd::release::hooks::run::{Runner, stamped};
 use crate::cmd::release::hooks::stored::{self, Summary};
+use crate::cmd::release::hooks::trial;
 use crate::cmd::release::{api, rollback, wait};
 
 /// Only in dry runs, where it shows in the diff.
@@ -227,7 +228,7 @@ impl First<'_> {
             plan.runs.push(Run::new(job, "run-first", newest + 1));
         }
         if plan.hooks.is_empty() {
-            return Ok(runner);
+            return self.validate(plan).await.map(|()| runner);
         }
         let recorded = preview.release.as_ref().ok_or(ApplyError::NoHooks)?;
         let (remote, head) = (&self.cluster.remote, RevisionId { revision: newest, ..recorded.id.clone() });
@@ -273,24 +274,33 @@ impl First<'_> {
         Ok(false)
     }
 
-    /// A dry run with the hooks that are due, except those that replace an object or whose kind is not served yet.
+    /// Dry runs of the hooks and Jobs that are due, except those whose kind is not served yet.
     async fn validate(&self, plan: &Plan) -> Result<(), ApplyError> {
         let (client, mut all, mut seen) = (self.client(), plan.members.clone(), BTreeSet::new());
-        let due = plan::objects_of(&plan.runs, &plan.hooks);
-        for (hook, origin) in self.manifests.objects.iter().zip(&self.manifests.origins) {
-            if due.contains(hook)
-                && client.path(hook).await?.is_some_and(|path| seen.insert(path))
-                && client.live(hook).await?.is_none()
-            {
-                all.objects.push(hook.clone());
-                all.origins.push(origin.clone());
+        let (due, mut existing) = (plan::objects_of(&plan.runs, &plan.hooks), Vec::new());
+        for (object, origin) in self.manifests.objects.iter().zip(&self.manifests.origins) {
+            let is_due_job = !is_hook(object) && plan.runs.iter().any(|run| run.name == name(object));
+            if (is_due_job || due.contains(object)) && client.path(object).await?.is_some_and(|it| seen.insert(it)) {
+                if let Some(live) = client.live(object).await? {
+                    existing.push((object, live, origin));
+                } else if !is_due_job {
+                    all.objects.push(object.clone());
+                    all.origins.push(origin.clone());
+                }
             }
         }
-        if all.objects.len() == plan.members.objects.len() {
-            return Ok(());
+        if all.objects.len() > plan.members.objects.len() {
+            let response = Request { dry_run: true, ..self.request }.post(self.cluster, &all, &[]).await?;
+            if response.is_err() {
+                return request::read(response, self.cluster, &all).map(drop);
+            }
         }
-        let response = Request { dry_run: true, ..self.request }.post(self.cluster, &all, &[]).await?;
-        if response.is_ok() { Ok(()) } else { request::read(response, self.cluster, &all).map(drop) }
+        for (object, live, origin) in existing {
+            if let Some(problem) = trial::problem(client, object, &live, &all.objects).await? {
+                return Err(ApplyError::File { path: origin.clone(), problem });
+            }
+        }
+        Ok(())
     }
 
     /// The plan for a dry run. That reports a refusal itself.

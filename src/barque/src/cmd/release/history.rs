@@ -1,10 +1,12 @@
 //! `barque history`.
 
+use barque_admin::call::Reply;
 use barque_admin::remote::{Remote, RemoteArgs};
-use barque_admin::routes::releases::Revision;
+use barque_admin::routes::releases::{Revision, Revisions};
 use barque_api::table::human_duration;
 use barque_api::world::World;
-use barque_process::out;
+use barque_process::errors::chain;
+use barque_process::{errln, out};
 use clap::Args;
 use serde::Deserialize as _;
 
@@ -12,12 +14,13 @@ use super::api::{self, dns_label};
 use super::error::ReleaseError;
 use super::hooks::stored::Summary;
 use crate::cmd::cluster::members::table;
+use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::output::Output;
 
 /// Arguments of `barque history`.
 #[derive(Debug, Args)]
 pub struct ReleaseHistoryArgs {
-    /// The release [default: all of the namespace].
+    /// The release [default: all of the namespace, and the current directory's project].
     #[arg(value_parser = dns_label)]
     name: Option<String>,
     /// Namespace of the release [default: the context's namespace, or NAME].
@@ -34,19 +37,40 @@ pub struct ReleaseHistoryArgs {
 pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
     let remote = Remote::open(&args.remote)?;
     let history = api::history(&remote, args.namespace.as_deref(), args.name.as_deref()).await?;
-    let revisions = history.body.items;
-    let output = match args.output {
-        Output::Json => format!("{:#}\n", history.json),
-        Output::Text if revisions.is_empty() => {
-            format!("No releases in namespace {}.\n", args.namespace.as_deref().unwrap_or(remote.namespace()))
+    if matches!(args.output, Output::Json) {
+        out!("{:#}\n", history.json);
+        return Ok(());
+    }
+    let mut tables = Vec::new();
+    if !history.body.items.is_empty() {
+        tables.push(listed(&remote, &history)?);
+    }
+    if args.name.is_none() && args.namespace.is_none() {
+        match of_project(&remote).await {
+            Ok(project) => tables.extend(project),
+            Err(error) => errln!("Warning: this directory's project is not shown: {}", chain(&error)),
         }
-        Output::Text => {
-            let summaries = Vec::<Summary>::deserialize(&history.json["items"]).map_err(|it| remote.malformed(it))?;
-            text(&revisions, &summaries, World::system().now().as_second())
-        }
-    };
-    out!("{output}");
+    }
+    if tables.is_empty() {
+        tables.push(format!("No releases in namespace {}.\n", args.namespace.as_deref().unwrap_or(remote.namespace())));
+    }
+    out!("{}", tables.join("\n"));
     Ok(())
+}
+
+/// The history of the current directory's project, if that is in a namespace of its own.
+async fn of_project(remote: &Remote) -> Result<Option<String>, ReleaseError> {
+    let name = ComposeFiles::find(&[])?.name()?;
+    let Some(name) = name.filter(|it| it != remote.namespace() && dns_label(it).is_ok()) else { return Ok(None) };
+    match api::history(remote, Some(&name), Some(&name)).await {
+        Err(ReleaseError::NoRelease { .. }) => Ok(None),
+        history => Ok(Some(format!("This directory's project, in namespace {name}:\n{}", listed(remote, &history?)?))),
+    }
+}
+
+fn listed(remote: &Remote, history: &Reply<Revisions>) -> Result<String, ReleaseError> {
+    let summaries = Vec::<Summary>::deserialize(&history.json["items"]).map_err(|it| remote.malformed(it))?;
+    Ok(text(&history.body.items, &summaries, World::system().now().as_second()))
 }
 
 fn text(revisions: &[Revision], summaries: &[Summary], now: i64) -> String {

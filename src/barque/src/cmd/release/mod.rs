@@ -9,6 +9,7 @@ pub mod hooks;
 pub mod logs;
 mod objects;
 mod one_off;
+pub mod poll;
 pub mod ps;
 pub mod remove;
 pub mod restart;

@@ -9,15 +9,15 @@ use barque_process::errors::chain;
 use barque_process::{errln, outln};
 use clap::Args;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::api::{seconds, update};
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, text, title};
+use super::poll::Poll;
 
 /// Not kubectl's annotation, which exported manifests have, so that their next apply would conflict.
 const RESTARTED_AT: &str = "barque.dev/restarted-at";
-const POLL: Duration = Duration::from_millis(500);
 /// A container without a probe is ready until it crashes.
 const STABLE: Duration = Duration::from_secs(3);
 
@@ -104,8 +104,8 @@ pub async fn run(args: RestartArgs) -> Result<(), RestartError> {
         update(&release.remote, &path, "barque-restart", stamp).await?;
         outln!("{} restarted", title(workload));
     }
-    let (started, mut healthy_since, mut shown) = (Instant::now(), None::<Instant>, Vec::<String>::new());
-    while healthy_since.is_some() || started.elapsed().as_secs() < args.timeout {
+    let (mut poll, mut healthy_since) = (Poll::new(Duration::from_secs(args.timeout)), None::<Instant>);
+    while poll.again().await {
         let lines = match release.reopen(&args.scope).await {
             Ok(release) => pending(&release, &workloads)?,
             Err(
@@ -115,15 +115,13 @@ pub async fn run(args: RestartArgs) -> Result<(), RestartError> {
         };
         if !lines.is_empty() {
             healthy_since = None;
-        } else if healthy_since.get_or_insert_with(Instant::now).elapsed() >= STABLE {
+        } else if healthy_since.get_or_insert_with(Instant::now).elapsed() < STABLE {
+            poll.extend();
+        } else {
             errln!("The restarted workloads are healthy.");
             return Ok(());
         }
-        for line in lines.iter().filter(|line| !shown.contains(*line)) {
-            errln!("{line}");
-        }
-        shown = lines;
-        sleep(POLL).await;
+        poll.show(lines, |line| errln!("{line}"));
     }
     Err(RestartError::TimedOut)
 }

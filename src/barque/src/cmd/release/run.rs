@@ -13,15 +13,14 @@ use barque_process::errors::chain;
 use clap::Args;
 use reqwest::Method;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
 use super::api::{seconds, update};
 use super::objects::{Release, Scope, list, pod_path, text, title};
 use super::one_off::{self, Overrides};
+use super::poll::Poll;
 use super::streams::{Exited, StreamArgs, StreamError, Streams};
 use super::terminal::interruption;
 
-const POLL: Duration = Duration::from_millis(200);
 /// A wait that deserves an explanation.
 const SLOW: Duration = Duration::from_secs(3);
 /// Rides out an election.
@@ -105,8 +104,8 @@ async fn wait<T>(
     timeout: Duration,
     wanted: impl Fn(Option<u8>) -> Option<T>,
 ) -> Result<T, RunError> {
-    let (started, mut shown) = (Instant::now(), String::new());
-    loop {
+    let (mut poll, mut last) = (Poll::new(timeout), String::new());
+    while poll.again().await {
         let (found, why) = match state(&remote.json_with(Method::GET, &pod_path(pod), None, PERSISTENT).await?) {
             State::Failed(why) => return Err(RunError::Failed(why)),
             State::Waiting(why) => (None, why),
@@ -116,15 +115,12 @@ async fn wait<T>(
         if let Some(found) = found {
             return Ok(found);
         }
-        if started.elapsed() >= timeout {
-            return Err(RunError::TimedOut(why));
+        if poll.elapsed() >= SLOW {
+            poll.show(vec![why.clone()], |line| errln!("{}: {line}", title(pod)));
         }
-        if started.elapsed() >= SLOW && why != shown {
-            errln!("{}: {why}", title(pod));
-            shown = why;
-        }
-        sleep(POLL).await;
+        last = why;
     }
+    Err(RunError::TimedOut(last))
 }
 
 /// Confines a created Pod, lets it start, and returns its exit code.

@@ -7,16 +7,15 @@ use std::time::Duration;
 use barque_admin::call::{CallError, Options};
 use barque_admin::routes::releases::{GetRevision, Phase, Revision, RevisionId};
 use barque_process::errors::chain;
-use tokio::time::{Instant, sleep};
 
 use super::api::UNWATCHED;
 use super::cluster::Cluster;
 use super::error::ReleaseError;
+use super::poll::Poll;
 
-const POLL: Duration = Duration::from_secs(1);
 const ONE_ROUND: Options<'static> = Options::new(Duration::from_secs(15), Duration::ZERO);
 /// A new leader takes a moment to begin watching, which is not worth a warning.
-const UNWATCHED_POLLS: usize = 10;
+const UNWATCHED_POLLS: usize = 20;
 /// Beyond the revision's own timeout. The leader retries a rollback for five minutes.
 const GRACE: Duration = Duration::from_mins(6);
 
@@ -58,15 +57,14 @@ fn verdict(cluster: &Cluster, decided: Revision) -> Result<Revision, ReleaseErro
 
 /// Prints each line of progress when it changes, and rides out failures of masters.
 async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<Revision, ReleaseError> {
-    let (started, mut limit) = (Instant::now(), GRACE);
-    let (mut unwatched, mut shown) = (0_usize, Vec::<String>::new());
-    while started.elapsed() < limit {
+    let (mut poll, mut unwatched) = (Poll::new(GRACE), 0_usize);
+    while poll.again().await {
         let request = GetRevision { namespace: id.namespace.clone(), name: id.name.clone(), revision: id.revision };
         let lines = match cluster.remote.call_with(request, ONE_ROUND).await.map(|reply| reply.body) {
             Ok(revision) if revision.phase != Phase::Progressing => return Ok(revision),
             Ok(revision) => {
                 let own = revision.policy.timeout_seconds.saturating_add(revision.policy.stable_seconds);
-                limit = GRACE.saturating_add(Duration::from_secs(own));
+                poll.timeout = GRACE.saturating_add(Duration::from_secs(own));
                 unwatched = if revision.message.starts_with(UNWATCHED) { unwatched + 1 } else { 0 };
                 let mut lines = progress(&revision);
                 lines.extend((unwatched >= UNWATCHED_POLLS).then(|| format!("Warning: {}", revision.message)));
@@ -75,11 +73,7 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<Revision, R
             Err(error @ CallError::Refused { code: 401 | 404, .. }) => return Err(error.into()),
             Err(error) => vec![format!("Warning: {}; retrying", chain(&error))],
         };
-        for line in lines.iter().filter(|line| !shown.contains(*line)) {
-            cluster.note(line);
-        }
-        shown = lines;
-        sleep(POLL).await;
+        poll.show(lines, |line| cluster.note(line));
     }
     Err(ReleaseError::GaveUp { revision: id.revision })
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use barque_api::hooks::Outcome::{Pending, Skipped};
+use barque_api::hooks::Outcome::{Failed, Pending, Skipped};
 use barque_api::{Object, Reason, StatusError};
 use barque_store::{Key, Record, Snapshot};
 use serde_json::{Value, json};
 
 use super::action::{Action, was_created};
 use super::recording::{Intent, Undoing, forbidden};
-use super::{Item, Outcome};
+use super::{Item, MAX_REASON_CHARS, Outcome};
 use crate::pipeline::releases::protect::{Protected, is_lasting};
 use crate::pipeline::releases::{self, Changed, Health, Member, Phase, Policy, Release, health};
 use crate::pipeline::{Pipeline, RequestContext};
@@ -61,13 +61,17 @@ impl Pipeline {
             );
             return Err(StatusError::new(Reason::Invalid, why));
         }
+        let (own, mut reason) = (head.hooks(&snapshot)?.unwrap_or_default(), reason.to_owned());
+        if let Some(run) = own.runs.iter().find(|run| run.outcome == Failed) {
+            reason.extend(format!("; the {} hook {} had failed", run.phase, run.name).chars().take(MAX_REASON_CHARS));
+        }
         let mut intent = Intent {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             field_manager: head.field_manager.clone(),
             policy: Policy { rollback: false, ..head.policy },
             based_on: Some(latest),
-            undoing: Some(Undoing { members, reason: reason.to_owned() }),
+            undoing: Some(Undoing { members, reason }),
             message: format!("rollback to revision {to}"),
             ..Intent::default()
         };
@@ -76,7 +80,7 @@ impl Pipeline {
             let outcome = if request.actor_term.is_some() { Skipped } else { Pending };
             intent.hooks = releases::hooks::inherited(hooks, "post-rollback", latest + 1, outcome);
             // The next apply finishes the install.
-            let mut open = releases::hooks::continued(head.hooks(&snapshot)?.unwrap_or_default()).runs;
+            let mut open = releases::hooks::continued(own).runs;
             open.retain(|run| run.phase == "post-install");
             intent.hooks.runs.extend(open);
         }

@@ -62,7 +62,18 @@ pub fn claims(workload: &Value, namespace: &str) -> Vec<Value> {
     named(workload, namespace).into_iter().map(|(_, it)| it).filter(|it| it["kind"] == CLAIM).chain(own).collect()
 }
 
-/// What a ConfigMap or Secret of the files holds after the apply.
+/// An input from [`named`] under another name.
+pub fn renamed(input: &Value, name: &str) -> Value {
+    stub(input.text("kind"), namespace_of(input, ""), name)
+}
+
+fn data(object: &Value) -> Value {
+    let present = ["data", "binaryData", "stringData"].into_iter().filter(|field| object[*field].is_object());
+    present.map(|field| (field, object[field].clone())).collect()
+}
+
+/// What a ConfigMap or Secret holds after the apply.
+#[derive(PartialEq, Eq)]
 pub struct Content {
     fields: Value,
     /// The live object holds something else.
@@ -75,13 +86,14 @@ impl Content {
         if manifest["apiVersion"] != "v1" || !matches!(manifest.text("kind"), "ConfigMap" | "Secret") {
             return None;
         }
-        let data = |object: &Value| -> Value {
-            let present = ["data", "binaryData", "stringData"].into_iter().filter(|field| object[*field].is_object());
-            present.map(|field| (field, object[field].clone())).collect()
-        };
         let fields = item.object.as_ref().map(data).filter(|it| *it != json!({})).unwrap_or_else(|| data(manifest));
         let changes = item.result == "configured" && item.previous.as_ref().map(data).as_ref() != Some(&fields);
         Some(Self { fields, changes })
+    }
+
+    /// Of one that is not in the files.
+    pub fn of_live(live: &Value) -> Self {
+        Self { fields: data(live), changes: false }
     }
 
     /// The manifest of a copy of `original`, which is from [`named`].
@@ -101,7 +113,7 @@ impl Content {
 pub struct Inputs {
     /// The names of the copies.
     pub copies: BTreeMap<String, String>,
-    /// The [`version`] of each other input.
+    /// The [`version`] of each input outside the files. It counts where there is no copy.
     pub versions: BTreeMap<String, String>,
 }
 

@@ -8,3 +8,4 @@ pub mod inputs;
 pub mod plan;
 pub mod run;
 pub mod stored;
+pub mod trial;

@@ -7,25 +7,24 @@ use std::time::Duration;
 use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{ReportHooks, RevisionId};
-use barque_api::hooks::{Outcome, Run, entries, is_hook, name};
+use barque_api::hooks::{Outcome, Run, is_hook, name};
 use barque_api::validation::Fields as _;
 use barque_api::world::World;
 use barque_process::errln;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::client::Client;
 use super::error::HookError;
 use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
 use super::plan::{self, State, is_deleted, is_task, state};
+use super::trial;
+use crate::cmd::release::poll::Poll;
 
-const POLL: Duration = Duration::from_millis(500);
 /// How long a task must be idle to be replaced. A Pod's status lags behind its containers.
 const IDLE: Duration = Duration::from_secs(5);
 /// How long a database's claim may take to appear.
 const CLAIM_DELAY: Duration = Duration::from_secs(30);
-/// How validation says that a field cannot be updated.
-const IMMUTABLE: [&str; 5] = ["immutable", "cannot change", "may not change", "may not be changed", "updates to "];
 const STAMP: &str = "barque.dev/hook-run";
 const TTL: &str = "ttlSecondsAfterFinished";
 /// The field manager of copies.
@@ -167,45 +166,28 @@ impl<'a> Runner<'a> {
 
     /// Updates a live hook that is no task, or removes it if its policy or an immutable field requires that.
     async fn update_or_remove(&self, hook: &Value, live: &Value) -> Result<(), HookError> {
-        // Like a replacement, it meets no conflicts.
-        let (forced, alone) = (Client { force: true, ..self.client }, std::slice::from_ref(hook));
-        let is_replaced = match forced.apply(alone, true).await {
-            Err(CallError::Refused { code: 422, message, .. }) if IMMUTABLE.iter().any(|it| message.contains(*it)) => {
-                true
-            }
-            tried => {
-                tried?.items.iter().any(|item| item.result != "unchanged") && !entries(hook, plan::POLICY).is_empty()
-            }
-        };
-        if is_replaced || !live["metadata"]["deletionTimestamp"].is_null() {
-            // A valid update may be no valid object by itself. These two kinds cannot exist under a second name.
-            if !matches!(hook.text("kind"), "Service" | "APIService") {
-                let mut trial = hook.clone();
-                trial["metadata"]["name"] =
-                    json!(format!("{:.40}-trial", hook["metadata"].text("name")).replace(".-", "-"));
-                // A quota or a role may refuse only the second name.
-                match forced.apply(&[trial], true).await {
-                    Ok(_) | Err(CallError::Refused { code: 403, .. }) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
+        if trial::replaces(self.client, hook, live, &[]).await? {
             return self.remove(live, "Background").await;
         }
-        Runner::new(forced, self.prefix, self.timeout).apply(alone).await
+        // Like a replacement, it meets no conflicts.
+        let forced = Client { force: true, ..self.client };
+        Runner::new(forced, self.prefix, self.timeout).apply(std::slice::from_ref(hook)).await
     }
 
     /// Waits for the claims of the databases that precede a task, so that it can record their uids.
     async fn await_claims(&self, task: &Value) -> Result<(), HookError> {
-        let deadline = Instant::now() + CLAIM_DELAY.min(self.timeout);
-        for (_, claim) in self.claims.iter().filter(|(weight, _)| *weight <= plan::weight(task)) {
-            while self.look_up(claim).await? == Some(None) {
-                if Instant::now() >= deadline {
-                    let (prefix, claim) = (self.prefix, name(claim));
-                    errln!("{prefix}Warning: {claim} does not exist, so replacing it does not rerun {}", name(task));
-                    break;
+        let earlier = self.claims.iter().filter(|(weight, _)| *weight <= plan::weight(task));
+        let mut missing: Vec<&Value> = earlier.map(|(_, claim)| claim).collect();
+        let mut poll = Poll::new(CLAIM_DELAY.min(self.timeout));
+        while !missing.is_empty() && poll.again().await {
+            for claim in std::mem::take(&mut missing) {
+                if self.look_up(claim).await? == Some(None) {
+                    missing.push(claim);
                 }
-                sleep(POLL).await;
             }
+        }
+        for claim in missing.into_iter().map(name) {
+            errln!("{}Warning: {claim} does not exist, so replacing it does not rerun {}", self.prefix, name(task));
         }
         Ok(())
     }
@@ -257,8 +239,16 @@ impl<'a> Runner<'a> {
                 (Some(content), Some(copy)) => copier.differs(&content.copy(&input, copy)).await?,
                 // It has moved into the files: the apply gives it a new version, and there is no copy to compare.
                 (Some(content), None) => content.changes || then.versions.contains_key(&id),
-                (None, _) => {
-                    self.look_up(&input).await?.is_some_and(|now| then.has_changed(live, &input, now.as_ref()))
+                (None, copy) => {
+                    let Some(now) = self.look_up(&input).await? else { continue };
+                    let copy = match copy {
+                        Some(copy) => self.look_up(&inputs::renamed(&input, copy)).await?.flatten(),
+                        None => None,
+                    };
+                    match copy {
+                        Some(copy) => now.as_ref().map(Content::of_live) != Some(Content::of_live(&copy)),
+                        None => then.has_changed(live, &input, now.as_ref()),
+                    }
                 }
             };
             if has_changed {
@@ -285,23 +275,42 @@ impl<'a> Runner<'a> {
         }
         self.await_claims(&task).await?;
         let (mut record, mut copies) = (Inputs::default(), Vec::new());
+        let (copier, mut outside) = (Client { manager: COPIER, ..self.client }, Vec::new());
         for (id, input) in self.inputs(&task) {
+            let copy = format!("{}-input-{}", task["metadata"].text("name"), World::system().new_uid());
             if let Some(content) = self.contents.get(&id) {
                 if content.changes || !is_hook(&task) {
-                    let copy = format!("{}-input-{}", task["metadata"].text("name"), World::system().new_uid());
                     copies.push(content.copy(&input, &copy));
                     record.copies.insert(id, copy);
                 }
             } else if let Some(now) = self.look_up(&input).await? {
-                record.versions.insert(id, inputs::version(now.as_ref()).to_owned());
+                record.versions.insert(id.clone(), inputs::version(now.as_ref()).to_owned());
+                if let Some(now) = now.filter(|_| !is_hook(&task) && input["kind"] != inputs::CLAIM) {
+                    outside.push((id, Content::of_live(&now).copy(&input, &copy), copy));
+                }
             } else if !is_hook(&task) {
                 errln!("{}Warning: you may not read {id}, so its changes do not rerun {}", self.prefix, name(&task));
+            }
+        }
+        // The user may lack the right or the quota for these, and the task runs without them.
+        for (id, manifest, copy) in outside {
+            copies.push(manifest);
+            match copier.apply(&copies, true).await {
+                Err(CallError::Refused { code: 400 | 403 | 413 | 422, message, .. }) => {
+                    copies.pop();
+                    let (prefix, task) = (self.prefix, name(&task));
+                    errln!("{prefix}Warning: cannot copy {id}, so any update of it reruns {task}: {message}");
+                }
+                tried => {
+                    tried?;
+                    record.copies.insert(id, copy);
+                }
             }
         }
         let task = [record.applied_to(&task, namespace, |id, _| self.contents.get(id).is_some_and(|it| it.changes))];
         // A task that is refused must leave no copies.
         self.client.apply(&task, true).await?;
-        Client { manager: COPIER, ..self.client }.apply(&copies, false).await?;
+        copier.apply(&copies, false).await?;
         self.apply(&task).await?;
         let Some(live) = self.client.live(&task[0]).await? else { return Ok(()) };
         let owner = json!({"apiVersion": live["apiVersion"], "kind": live["kind"],
@@ -314,38 +323,36 @@ impl<'a> Runner<'a> {
 
     /// Waits until a task has finished or is gone, and returns it.
     async fn wait(&self, task: &Value, or_idle: bool) -> Result<Option<Value>, HookError> {
-        let (deadline, mut busy) = (Instant::now() + self.timeout, Instant::now());
-        loop {
+        let (mut poll, mut busy) = (Poll::new(self.timeout), Instant::now());
+        while poll.again().await {
             match self.client.live(task).await {
                 Ok(Some(live)) if state(&live) == State::Unfinished => {
                     // Pods that cannot be listed may be running.
                     if !(or_idle && self.client.pods(&live).await.is_ok_and(|pods| plan::is_idle(&pods))) {
                         busy = Instant::now();
-                    } else if busy.elapsed() >= IDLE {
+                    } else if busy.elapsed() < IDLE {
+                        poll.extend();
+                    } else {
                         return Ok(Some(live));
                     }
                 }
                 Err(RemoteError::Http { .. } | RemoteError::Refused { code: 429 | 500.., .. }) => busy = Instant::now(),
                 live => return Ok(live?),
             }
-            if busy >= deadline {
-                return Err(self.stopped(task, "is still running; repeat the command to wait for it", false));
-            }
-            sleep(POLL).await;
         }
+        Err(self.stopped(task, "is still running; repeat the command to wait for it", false))
     }
 
     /// Deletes an object, and waits until it is gone.
     async fn remove(&self, live: &Value, propagation: &str) -> Result<(), HookError> {
         self.client.delete(live, propagation).await?;
-        let deadline = Instant::now() + self.timeout;
-        while self.client.live(live).await?.is_some_and(|now| now["metadata"]["uid"] == live["metadata"]["uid"]) {
-            if Instant::now() >= deadline {
-                return Err(HookError::Terminating(name(live)));
+        let mut poll = Poll::new(self.timeout);
+        while poll.again().await {
+            if self.client.live(live).await?.is_none_or(|now| now["metadata"]["uid"] != live["metadata"]["uid"]) {
+                return Ok(());
             }
-            sleep(POLL).await;
         }
-        Ok(())
+        Err(HookError::Terminating(name(live)))
     }
 
     fn stopped(&self, task: &Value, outcome: &str, has_failed: bool) -> HookError {
