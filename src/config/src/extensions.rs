@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::images::ImagesConfig;
 use crate::notifications::NotificationsConfig;
+use crate::releases::ReleasesConfig;
 
 /// The options that [`ServerConfig`](crate::ServerConfig) and its sections lack. The default of each
 /// is what a running cluster did before the option existed.
@@ -28,6 +29,8 @@ pub struct Extensions {
     pub images: ImagesConfig,
     /// Where findings are sent.
     pub notifications: NotificationsConfig,
+    /// What `barque apply` does and checks.
+    pub releases: ReleasesConfig,
 }
 
 impl Extensions {
@@ -42,6 +45,7 @@ impl Extensions {
             replace_stuck_pods: Some(true),
             drain_unfit_masters: Some(true),
             images: ImagesConfig { copy_between_nodes: Some(true), pin_compose_projects: Some(true) },
+            releases: ReleasesConfig { strict: Some(true) },
             ..Self::default()
         }
     }

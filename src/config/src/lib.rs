@@ -14,6 +14,7 @@ mod leadership;
 mod notifications;
 mod overlay;
 pub mod overrides;
+mod releases;
 pub mod scheduler;
 mod server;
 pub mod webhook;
@@ -43,6 +44,7 @@ pub use images::ImagesConfig;
 pub use leadership::LeadershipConfig;
 pub use notifications::NotificationsConfig;
 pub use overlay::Overlay;
+pub use releases::ReleasesConfig;
 pub use scheduler::SchedulerConfig;
 pub use server::ServerConfig;
 

@@ -42,6 +42,7 @@ use barque_process::pidfile::PidFile;
 use barque_process::{parent, shutdown};
 use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::{Client, run_duties};
+use barque_shipping::Shipping;
 use barque_store::Store;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
@@ -201,6 +202,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let callbacks = barque_sessions::CallbackService::new(Arc::clone(store.view()));
     let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone(), callbacks.clone()));
     pipeline.outbound().reach_pods(node_streams.clone(), config.pod_networks.routed_ranges());
+    let shipping = Shipping::new(store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
@@ -274,8 +276,10 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let volume_backups =
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
     all.push(volume_backups.duty());
+    all.push(shipping.duty());
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
+    pipeline.set_strict_releases(settings.extensions.releases.strict == Some(true));
     pipeline.reserve(duties::reserved(balancers.clone()));
     if !switched_off(&config.duties)?.contains("service-lb-controller") {
         pipeline.forecast_with(balancers.forecaster());
@@ -356,6 +360,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     metrics.lock().register_collector(Box::new(findings));
     VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams), operations.clone()).register(&mut router);
     volume_backups.register(&mut router);
+    shipping.register(&mut router);
     router.route(&timeline, TimelineService::report);
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);

@@ -171,6 +171,7 @@ async fn serving(client: &Client, namespace: &str) {
     let history = format!("/barque/v1/releases/{namespace}/served");
     let apply = async |revision: usize, target: &str, rollback: bool, phase: &str| {
         let mut workload = deployment("served", 1, "");
+        workload["metadata"]["annotations"] = json!({"barque.dev/restart-on-change": "false"});
         let container = &mut workload["spec"]["template"]["spec"]["containers"][0];
         container["ports"] = json!([{"name": "http", "containerPort": 80}]);
         container["envFrom"] = json!([{"configMapRef": {"name": "served"}}]);

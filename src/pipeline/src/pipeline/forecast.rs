@@ -26,6 +26,6 @@ impl Pipeline {
         let mut live = release.objects.iter().filter_map(|member| snapshot.get(&member.key()));
         let is_published = live.any(|it| ports::is_balanced(it) || &*it.key().resource == INGRESSES);
         let forecasts = if is_published { self.forecast(snapshot) } else { Forecasts::new() };
-        serving::unserved(snapshot, &release.objects, &forecasts)
+        serving::unserved(snapshot, &release.objects, &forecasts, self.has_strict_releases())
     }
 }

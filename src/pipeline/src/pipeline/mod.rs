@@ -110,6 +110,7 @@ pub struct Pipeline {
     has_custom_admission: bool,
     quorum: Arc<QuorumMonitor>,
     forecaster: OnceLock<Arc<dyn Forecaster>>,
+    strict_releases: OnceLock<bool>,
     measurements: OnceLock<Arc<dyn Measurements>>,
     reservations: Arc<Reservations>,
     /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
@@ -158,6 +159,7 @@ impl Pipeline {
             has_custom_admission: false,
             quorum: Arc::default(),
             forecaster: OnceLock::new(),
+            strict_releases: OnceLock::new(),
             measurements: OnceLock::new(),
             reservations,
             front: OnceLock::new(),
@@ -167,6 +169,15 @@ impl Pipeline {
     /// Says which names and ports are the cluster's own. Only the first call counts.
     pub fn reserve(&self, reserved: impl Fn() -> Reserved + Send + Sync + 'static) {
         self.reservations.get_or_init(|| Box::new(reserved));
+    }
+
+    /// Says whether `releases.strict` is on. Only the first call counts.
+    pub fn set_strict_releases(&self, is_on: bool) {
+        self.strict_releases.get_or_init(|| is_on);
+    }
+
+    fn has_strict_releases(&self) -> bool {
+        self.strict_releases.get() == Some(&true)
     }
 
     /// Says how users are authenticated and audited. Only the first call counts.

@@ -12,6 +12,7 @@ use barque_store::Snapshot;
 use serde_json::{Value, json};
 
 use super::execute::Planned;
+use super::releases::health::configuration::STAMP;
 use super::update::{Ownership, require_version};
 use super::{Door, Notes, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model, shown, stored};
 
@@ -131,7 +132,7 @@ impl Pipeline {
         manner: Manner<'_>,
     ) -> Result<Object, StatusError> {
         let (row, now) = (&target.resource, context.memo.now(&self.world));
-        let Manner::LikeKubectl { with_duplicates } = manner else {
+        let Manner::LikeKubectl { with_duplicates, stamp } = manner else {
             return Ok(stored(row, model::apply(context, row, live, intent, door, now)?));
         };
         let taken = live.and_then(|live| managed::take_over_client_side(live, &context.field_manager));
@@ -139,6 +140,9 @@ impl Pipeline {
         if let Some((whole, shape)) = with_duplicates.zip(crate::shape::shape(row)) {
             managed::restore_duplicates(&mut new, whole, shape);
             model::check(context, row, &mut new)?;
+        }
+        if let Some(stamp) = stamp {
+            new.set(STAMP, json!(stamp.to_string()));
         }
         Ok(stored(row, new))
     }
@@ -150,8 +154,8 @@ pub(super) enum Manner<'a> {
     /// As the API defines it. `is_named`: the body has the object's name.
     Plain { is_named: bool },
     /// It takes over from client-side apply, and accepts the same. `with_duplicates` is the whole configuration,
-    /// if its lists had to lose elements.
-    LikeKubectl { with_duplicates: Option<&'a Object> },
+    /// if its lists had to lose elements. `stamp` is a workload's [`STAMP`].
+    LikeKubectl { with_duplicates: Option<&'a Object>, stamp: Option<i64> },
 }
 
 /// Applies a patch other than server-side apply. As upstream, a strategic merge patch

@@ -39,6 +39,7 @@ pub use trails::Trails;
 
 use super::execute::{Attempts, Plan, Planned, fenced, remaining};
 use super::patch::{Manner, read_intent};
+use super::releases::health::configuration;
 use super::{Door, Fingerprint, Notes, Pipeline, RequestContext, Target, model, shown};
 use crate::admission::{ACCOUNTS, DEFAULT_ACCOUNT};
 use action::Action;
@@ -368,7 +369,9 @@ impl Pipeline {
         if !matches!(intent.resource_version(), "" | "0") && stage.snapshot.get(key).is_none() {
             return Err(target.conflict("metadata.resourceVersion is set, but the object does not exist"));
         }
-        let manner = Manner::LikeKubectl { with_duplicates: has_duplicates.then_some(&whole) };
+        // ConfigMaps and Secrets are staged before workloads.
+        let stamp = configuration::stamp(&stage.base, &stage.snapshot, key, &intent, self.has_strict_releases());
+        let manner = Manner::LikeKubectl { with_duplicates: has_duplicates.then_some(&whole), stamp };
         match self.plan_intent(context, &target, Door::Main, &stage.snapshot, notes, &intent, manner)? {
             Planned::Write(plan) => self.check_size(&plan).map(|()| plan),
             Planned::Unchanged(_) => Err(StatusError::internal("an apply was planned without a precondition")),

@@ -34,6 +34,8 @@ pub(crate) const INGRESSES: &str = "ingresses.networking.k8s.io";
 pub(crate) const JOBS: &str = "jobs.batch";
 /// Storage names of the resources whose health is watched.
 pub const WORKLOADS: [&str; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS];
+/// Those that keep their Pods running.
+const LASTING: [&str; 3] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS];
 
 /// The label with the revision of a StatefulSet's or DaemonSet's Pod.
 const REVISION_LABEL: &str = "controller-revision-hash";

@@ -317,3 +317,31 @@ async fn an_apply_takes_over_from_client_side_apply_and_accepts_its_duplicates()
     apply(&cluster, "shop", vec![with(4, json!({}))], false).await.unwrap();
     assert!(container()["env"].is_null() && container()["ports"].is_null(), "{}", container());
 }
+
+#[tokio::test]
+async fn changed_configuration_restarts_its_readers_within_the_revision() {
+    let cluster = start().await;
+    let template =
+        || snapshot(&cluster).find(DEPLOYMENTS, "default", "shop").unwrap().field(&["spec", "template"]).unwrap();
+    let applied = async |version: u8, choice: Option<&str>| {
+        let mut workload = web("shop", 1, "shop");
+        if let Some(choice) = choice {
+            workload["metadata"]["annotations"] = json!({"barque.dev/restart-on-change": choice});
+        }
+        apply(&cluster, "shop", vec![workload, settings("shop", version)], false).await.unwrap();
+        template()
+    };
+    let first = applied(1, None).await;
+    assert_eq!(applied(2, None).await, first);
+    cluster.pipeline.set_strict_releases(true);
+    assert_eq!(applied(2, None).await, first);
+    let second = applied(3, None).await;
+    assert_ne!(second, first);
+    assert_eq!(applied(3, None).await, second);
+    assert_eq!(head(&cluster, "shop").unwrap().revision, 3);
+    assert!(roll_back(&cluster, "shop", 1).await.unwrap().is_empty());
+    assert_eq!(template(), first);
+    let third = applied(4, None).await;
+    assert!(third != first && third != second);
+    assert_eq!(applied(5, Some("false")).await, third);
+}

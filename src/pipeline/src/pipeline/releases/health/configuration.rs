@@ -3,14 +3,21 @@
 
 use std::cell::OnceCell;
 
+use barque_api::Object;
 use barque_api::validation::Fields as _;
 use barque_store::tables::DecodeError;
 use barque_store::{Key, Record, Snapshot};
 use serde_json::Value;
 
 use super::pods::Pod;
-use super::{DAEMON_SETS, DEPLOYMENTS, PODS, Rollout, STATEFUL_SETS, is_available};
+use super::{DAEMON_SETS, DEPLOYMENTS, LASTING, PODS, Rollout, STATEFUL_SETS, is_available, is_on_delete};
 use crate::pipeline::releases::record::{Changed, Release, read_list};
+
+/// Raising it restarts a workload. It is a number, because a digest would let its readers guess a password. No field
+/// manager owns it, so that no apply drops it.
+pub const STAMP: &[&str] = &["spec", "template", "metadata", "annotations", "barque.dev/configuration"];
+/// On a workload, it overrides `releases.strict`.
+const RESTART_ON_CHANGE: &str = "barque.dev/restart-on-change";
 
 /// A ConfigMap or Secret, or one of its entries.
 struct Input<'a> {
@@ -73,11 +80,26 @@ fn inputs<'a>(namespace: &str, spec: &'a Value, container: &'a Value) -> Vec<Inp
     found
 }
 
-/// A warning if a transaction changes what a running workload has read, but not its template.
+/// The [`STAMP`] for applying `manifest`: a new one if the transaction changes what the workload has read.
+pub fn stamp(before: &Snapshot, after: &Snapshot, workload: &Key, manifest: &Object, is_strict: bool) -> Option<i64> {
+    let is_lasting = LASTING.contains(&&*workload.resource);
+    let live = before.get(workload).filter(|_| is_lasting)?.object_once();
+    let (spec, present) = (live.get(&["spec", "template", "spec"])?, live.text(STAMP).parse::<i64>().ok());
+    let mut all = containers(spec).flat_map(|it| inputs(&workload.object.namespace, spec, it));
+    // What is being pruned may yet be spared.
+    let restarts = manifest.annotation(RESTART_ON_CHANGE).map_or(is_strict, |it| it == "true")
+        && all.any(|it| after.get(&it.key).is_some() && it.value_in(before) != it.value_in(after));
+    // A rollback lowers the stamp, but not the generation, so no number is used twice.
+    if restarts { Some(live.generation().max(present.unwrap_or(0)).saturating_add(1)) } else { present }
+}
+
+/// A warning if a transaction changes what a running workload has read, and starts no rollout.
 pub fn left_behind(before: &Snapshot, after: &Snapshot, workload: &Key) -> Option<String> {
-    let is_lasting = matches!(&*workload.resource, DEPLOYMENTS | STATEFUL_SETS | DAEMON_SETS);
+    let is_lasting = LASTING.contains(&&*workload.resource);
     let template = before.get(workload).filter(|it| is_lasting && is_available(it))?.field(&["spec", "template"])?;
-    if after.get(workload)?.field(&["spec", "template"])? != template {
+    let next = after.get(workload)?.object_once();
+    let is_held = is_on_delete(&next) || next.at("spec").flag("paused");
+    if !is_held && *next.get(&["spec", "template"])? != template {
         return None;
     }
     let spec = template.at("spec");

@@ -3,12 +3,12 @@
 use barque_api::Object;
 use barque_api::validation::Fields as _;
 use barque_runtime::forecast::Forecasts;
-use barque_store::{ObjectName, Record, Snapshot};
+use barque_store::{Key, ObjectName, Record, Snapshot};
 use serde_json::Value;
 
 use super::pods::Pod;
 use super::ports::{self, ADDON};
-use super::{Health, INGRESSES, PODS, SERVICES, WORKLOADS, is_available};
+use super::{Health, INGRESSES, LASTING, PODS, SERVICES, WORKLOADS, is_available};
 use crate::pipeline::releases::record::Member;
 
 /// What a revision does not serve.
@@ -21,6 +21,7 @@ pub struct Unserved {
     pub warnings: Vec<String>,
 }
 
+const CRON_JOBS: &str = "cronjobs.batch";
 const ADDON_DOWN: &str = "the ingress add-on does not serve; see `barque cluster status`";
 
 impl Unserved {
@@ -38,10 +39,11 @@ enum Flaw {
     Failed(String),
 }
 
-pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts) -> Unserved {
+pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts, is_strict: bool) -> Unserved {
     let applied = || members.iter().filter(|member| member.applied);
     let templates = applied().filter_map(|it| Template::of(snapshot.get(&it.key())?)).collect();
-    let (scope, mut found) = (Scope { snapshot, forecasts, templates }, Unserved::default());
+    let checks_selectors = is_strict && !applied().any(|it| suggests_operator(&it.storage));
+    let (scope, mut found) = (Scope { snapshot, forecasts, templates, checks_selectors }, Unserved::default());
     for member in applied() {
         let flaws = match (member.storage.as_str(), snapshot.get(&member.key())) {
             (SERVICES, Some(it)) => scope.balancer(it).into_iter().chain(scope.targets(it)).collect(),
@@ -61,9 +63,14 @@ pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts) 
     found
 }
 
+/// Whether a release with such an object may get Pods for which it has no template.
+fn suggests_operator(storage: &str) -> bool {
+    storage == barque_api::crd::STORAGE || (storage.matches('.').count() > 1 && !storage.ends_with(".k8s.io"))
+}
+
 /// The Pods that one of the release's objects stands for.
 struct Template<'a> {
-    namespace: &'a str,
+    key: &'a Key,
     labels: &'a Value,
     spec: &'a Value,
 }
@@ -73,12 +80,30 @@ impl<'a> Template<'a> {
         let resource: &str = &record.key().resource;
         let pod = match resource {
             PODS => &record.object().0,
+            CRON_JOBS => record.object().at("spec").at("jobTemplate").at("spec").map("template")?,
             _ if WORKLOADS.contains(&resource) => record.object().at("spec").map("template")?,
             _ => return None,
         };
-        let namespace = &*record.key().object.namespace;
-        Some(Self { namespace, labels: pod.at("metadata").at("labels"), spec: pod.at("spec") })
+        Some(Self { key: record.key(), labels: pod.at("metadata").at("labels"), spec: pod.at("spec") })
     }
+
+    fn is_selected_by(&self, service: &Object) -> bool {
+        let selector = || service.at("spec").entries("selector");
+        *self.key.object.namespace == *service.namespace()
+            && selector().count() > 0
+            && selector().all(|(key, value)| self.labels.at(key) == value)
+    }
+
+    /// Whether it has some labels of the selector, and contradicts none. An elected Pod may get the rest.
+    fn may_be_selected_by(&self, service: &Object) -> bool {
+        let selector = || service.at("spec").entries("selector");
+        selector().any(|(key, value)| self.labels.at(key) == value)
+            && selector().all(|(key, value)| self.labels.given(key).is_none_or(|own| own == value))
+    }
+}
+
+fn is_headless(service: &Object) -> bool {
+    service.at("spec").text("clusterIP") == "None"
 }
 
 fn has_address(object: &Object) -> bool {
@@ -89,6 +114,7 @@ struct Scope<'a> {
     snapshot: &'a Snapshot,
     forecasts: &'a Forecasts,
     templates: Vec<Template<'a>>,
+    checks_selectors: bool,
 }
 
 impl Scope<'_> {
@@ -113,9 +139,23 @@ impl Scope<'_> {
 
     /// The Pod specs of the release that a Service selects.
     fn selected(&self, service: &Object) -> Vec<&Value> {
-        let selector = || service.at("spec").entries("selector");
-        let local = self.templates.iter().filter(|it| it.namespace == service.namespace() && selector().count() > 0);
-        local.filter(|it| selector().all(|(key, value)| it.labels.at(key) == value)).map(|it| it.spec).collect()
+        self.templates.iter().filter(|it| it.is_selected_by(service)).map(|it| it.spec).collect()
+    }
+
+    /// Whether a Service without Pods was meant for a workload of the release: no workload in the namespace can give it
+    /// any, and one of the release lacks a Service. Charts leave Services behind for components that are off.
+    fn has_wrong_selector(&self, service: &Object) -> bool {
+        let (snapshot, namespace) = (self.snapshot, service.namespace());
+        let mut workloads = WORKLOADS.into_iter().flat_map(|resource| snapshot.list(resource, Some(namespace)));
+        let lacks_service = |template: &Template<'_>| {
+            let mut services = snapshot.list(SERVICES, Some(namespace));
+            LASTING.contains(&&*template.key.resource)
+                && *template.key.object.namespace == *namespace
+                && !services.any(|it| !is_headless(it.object()) && template.is_selected_by(it.object()))
+        };
+        !is_headless(service)
+            && self.templates.iter().any(lacks_service)
+            && !workloads.any(|it| Template::of(it).is_some_and(|it| it.may_be_selected_by(service)))
     }
 
     fn pods(&self, service: &Object) -> Vec<Pod> {
@@ -150,11 +190,13 @@ impl Scope<'_> {
         }
         // Its Pods may come from another release, or get their labels when they are elected.
         if self.selected(service).is_empty() && self.pods(service).is_empty() {
-            return vec![Flaw::Warning("it selects no Pod".to_owned())];
+            let (why, fails) =
+                ("it selects no Pod".to_owned(), self.checks_selectors && self.has_wrong_selector(service));
+            return vec![if fails { Flaw::Waiting(why) } else { Flaw::Warning(why) }];
         }
         let dead: Vec<String> = spec.list("ports").iter().filter_map(|port| self.dead_end(service, port)).collect();
         // Charts often leave a port behind for a feature that is off, and a headless Service is there for its name.
-        let is_useless = dead.len() == spec.list("ports").len() && spec.text("clusterIP") != "None";
+        let is_useless = dead.len() == spec.list("ports").len() && !is_headless(service);
         let fails = is_useless || spec.text("type") == "LoadBalancer";
         dead.into_iter().map(|why| if fails { Flaw::Failed(why) } else { Flaw::Warning(why) }).collect()
     }

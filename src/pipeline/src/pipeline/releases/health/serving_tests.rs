@@ -13,6 +13,7 @@ struct Scene {
     snapshot: Snapshot,
     members: Vec<Member>,
     forecasts: Forecasts,
+    is_lenient: bool,
 }
 
 impl Scene {
@@ -50,7 +51,7 @@ impl Scene {
     /// The first problem or else warning starts with this text.
     #[track_caller]
     fn check(&self, expected: &str) {
-        let found = serving::unserved(&self.snapshot, &self.members, &self.forecasts);
+        let found = serving::unserved(&self.snapshot, &self.members, &self.forecasts, !self.is_lenient);
         let text = match (found.problems.first(), found.warnings.first()) {
             (Some((_, Health::Waiting(why))), _) => format!("waits: {why}"),
             (Some((_, Health::Failed(why))), _) => format!("fails: {why}"),
@@ -91,6 +92,25 @@ fn a_service_needs_a_usable_target_port() {
     ] {
         Scene::service(json!({"selector": {"a": label}, "ports": ports})).check(expected);
     }
+}
+
+#[test]
+fn a_service_without_pods_fails_only_if_its_selector_is_wrong() {
+    let service = |selector: Value| json!({"spec": {"selector": selector}});
+    let idle = |app: &str| json!({"spec": {"replicas": 0, "template": {"metadata": {"labels": {"app": app}}}}});
+    let scene = |it: Value| Scene::default().with(DEPLOYMENTS, "web", idle("web")).with(SERVICES, "web", it);
+    let wrong = || scene(service(json!({"app": "db"})));
+    wrong().check("waits: it selects no Pod");
+    scene(service(json!({"name": "web"}))).check("waits: it selects no Pod");
+    scene(service(json!({"app": "web"}))).check("serves");
+    scene(service(json!({"app": "web", "role": "leader"}))).check("warns");
+    scene(json!({"spec": {"selector": {"app": "db"}, "clusterIP": "None"}})).check("warns");
+    wrong().with("clusters.postgresql.cnpg.io", "db", json!({})).check("warns");
+    wrong().with(SERVICES, "right", service(json!({"app": "web"}))).check("warns");
+    Scene { is_lenient: true, ..wrong() }.check("warns");
+    let mut of_another_release = wrong().with(DEPLOYMENTS, "db", idle("db"));
+    of_another_release.members.pop();
+    of_another_release.check("warns");
 }
 
 #[test]

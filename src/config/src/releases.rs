@@ -1,0 +1,13 @@
+//! A master's section `releases`.
+
+use serde::{Deserialize, Serialize};
+
+/// What `barque apply` does and checks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ReleasesConfig {
+    /// Whether an apply restarts workloads whose configuration it changes, and a wrong selector fails a revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strict: Option<bool>,
+}
