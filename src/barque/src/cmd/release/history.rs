@@ -20,7 +20,7 @@ use crate::cmd::output::Output;
 /// Arguments of `barque history`.
 #[derive(Debug, Args)]
 pub struct ReleaseHistoryArgs {
-    /// The release [default: all of the namespace, and the current directory's project].
+    /// The release [default: all of the namespace]. Without it or -n, the text adds the current directory's project.
     #[arg(value_parser = dns_label)]
     name: Option<String>,
     /// Namespace of the release [default: the context's namespace, or NAME].
