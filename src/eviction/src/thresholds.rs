@@ -73,6 +73,11 @@ impl EvictionOptions {
         hard.map_or(0, |threshold| threshold.amount.of(capacity))
     }
 
+    /// What must be left of a signal so that no threshold is met, hard or soft.
+    pub fn highest_threshold(&self, signal: Signal, capacity: u64) -> u64 {
+        self.thresholds().iter().filter(|it| it.signal == signal).map(|it| it.amount.of(capacity)).max().unwrap_or(0)
+    }
+
     /// Hard thresholds first; memory first among equals.
     fn thresholds(&self) -> Vec<Threshold> {
         let hard = DEFAULT_HARD.map(|(signal, amount)| (signal, *self.hard.get(&signal).unwrap_or(&amount), None));

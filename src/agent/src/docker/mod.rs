@@ -3,6 +3,7 @@
 
 mod anonymous_volumes;
 mod backups;
+mod cached_images;
 mod cgroups;
 mod containerd;
 pub mod create;
@@ -23,8 +24,10 @@ mod outage;
 pub mod pause;
 pub(crate) mod pressure;
 mod read_ahead;
+mod shipped;
 mod storage;
 mod streams;
+mod supply;
 pub mod teardown;
 mod throttle;
 mod usage;
@@ -64,6 +67,7 @@ use crate::pods::decide::already_terminal;
 use crate::pods::env::Runtime;
 use crate::pods::model::Desired;
 use crate::pressure::control::Control;
+use crate::pressure::sensors::Sensors;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
 use crate::services::Services;
 use crate::tokens::TokenSource;
@@ -97,8 +101,9 @@ pub struct DockerRuntime {
     term: AtomicU64,
     /// Counts the starts of containers, which show that a slow engine works.
     starts: AtomicU64,
-    /// The thresholds that a restore must not cross.
+    /// The thresholds that a restore or an upload must not cross.
     eviction: Mutex<barque_eviction::thresholds::EvictionOptions>,
+    sensors: OnceLock<Arc<Sensors>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -156,6 +161,7 @@ impl DockerRuntime {
             term: AtomicU64::new(0),
             starts: AtomicU64::new(0),
             eviction: Mutex::default(),
+            sensors: OnceLock::new(),
             tasks: TaskTracker::new(),
             shutdown,
         });
@@ -545,6 +551,8 @@ impl PodRuntime for DockerRuntime {
         let (data_dir, tasks, shutdown) =
             (self.shared.engine.data_dir.clone(), self.tasks.clone(), self.shutdown.clone());
         let routes = backups::add(routes, Arc::clone(&self), Arc::clone(&allowed));
+        let routes = cached_images::add(routes, Arc::clone(&self), Arc::clone(&allowed));
+        let routes = shipped::add(routes, Arc::clone(&self), Arc::clone(&allowed));
         let check_idle = Arc::new(move |name: &str| self.check_idle(name));
         service::add(routes, Service { data_dir, check_idle, allowed, tasks, shutdown })
     }

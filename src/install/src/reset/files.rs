@@ -58,6 +58,7 @@ pub const NODE_STATE: &[&str] = &[
     "network",
     "pid",
     "pods",
+    "shipped-images",
     "upgrade",
 ];
 /// In a node's data directory.

@@ -76,6 +76,7 @@ impl Manager {
             images: tokio::sync::Mutex::default(),
             removal: tokio::sync::Mutex::default(),
         };
+        let _ = runtime.sensors.set(Arc::clone(&manager.sensors));
         manager.breaches().await;
         manager.update_conditions(node.status.get_or_insert_default());
         Arc::new(manager)

@@ -1,0 +1,60 @@
+//! Keeps shipped images from filling the disks under the node's Pods.
+
+use barque_eviction::signals::{Observation, Signal};
+use barque_eviction::thresholds::EvictionOptions;
+use barque_images::depot::Space;
+use barque_images::shipped::{Blob, Contents};
+
+/// Stays free above the eviction threshold, because Pods write too. At most a fiftieth of the disk.
+const MARGIN_BYTES: u64 = 256 << 20;
+
+/// What the disk of a signal can take. One disk often has both signals, which shows in equal capacities.
+/// A disk that is not measured causes no eviction either.
+pub(super) fn space(signal: Signal, seen: &[Observation], eviction: &EvictionOptions) -> Space {
+    let disks = seen.iter().filter(|it| matches!(it.signal, Signal::NodeFs | Signal::ImageFs) && it.capacity > 0);
+    let affected = disks.filter(|disk| seen.iter().any(|it| it.signal == signal && it.capacity == disk.capacity));
+    let spaces = affected.map(|disk| {
+        let threshold = eviction.highest_threshold(disk.signal, disk.capacity);
+        Space::new(disk.available, threshold.saturating_add(MARGIN_BYTES.min(disk.capacity / 50)))
+    });
+    spaces.min_by_key(|space| space.spare()).unwrap_or(Space::UNLIMITED)
+}
+
+/// The bytes that a load takes if Docker has an image with the `known` layers. It copies the
+/// whole archive, and unpacks the layers above those that both images begin with.
+pub(super) fn for_load(contents: &Contents, known: &[String]) -> u64 {
+    let is_same = |(layer, id): &(&Blob, &String)| id.ends_with(layer.digest.as_str());
+    let shared = contents.layers.iter().zip(known).take_while(is_same).count();
+    contents.size() + contents.layers[shared..].iter().map(|layer| layer.size).sum::<u64>()
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_images::shipped::Name;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_upload_respects_every_threshold_of_its_disk() {
+        for (options, engine_disk, expected) in [
+            (json!({}), 1000, 30),
+            (json!({}), 5000, 80),
+            (json!({"soft": {"nodefs.available": "50%"}}), 5000, 0),
+            (json!({"enabled": false}), 1000, 180),
+        ] {
+            let seen = [(Signal::NodeFs, 1000), (Signal::ImageFs, engine_disk)];
+            let seen = seen.map(|(signal, capacity)| Observation { signal, available: 200, capacity });
+            assert_eq!(space(Signal::NodeFs, &seen, &serde_json::from_value(options).unwrap()).spare(), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_common_base_is_not_unpacked_again() {
+        let id = |digit: &str| format!("sha256:{}", digit.repeat(64));
+        let blob = |digit: &str, size: u64| Blob::new(id(digit).parse().unwrap(), size);
+        let name = Name::new("shop", "web", &blob("c", 1).digest).unwrap();
+        let image = Contents::new(name, "linux/amd64".into(), blob("c", 1), vec![blob("a", 100), blob("b", 10)]);
+        assert_eq!([["a", "f"], ["f", "b"]].map(|known| for_load(&image, &known.map(id))), [121, 221]);
+    }
+}
