@@ -227,6 +227,7 @@ async fn run_docker(
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
     runtime.manage_cgroups(options, &info).await?;
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
+    runtime.take_images_from(Arc::clone(&masters), options);
     runtime.encrypt_with(state.key());
     runtime.start_csi(options, &mut object)?;
     runtime.start_devices(options)?;

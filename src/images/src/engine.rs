@@ -35,6 +35,14 @@ pub struct Image {
     pub user: String,
 }
 
+impl Image {
+    /// Whether the engine lists this name, however it is abbreviated.
+    pub(crate) fn has_name(&self, name: &Reference) -> bool {
+        let name = name.to_string();
+        self.names.iter().map(Reference::to_string).any(|own| own == name)
+    }
+}
+
 /// One progress message of a pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {

@@ -53,6 +53,19 @@ pub fn lookup<T: Clone>(sources: impl IntoIterator<Item = (T, Value)>, image: &R
     found
 }
 
+/// The entries of a pull Secret, whose decoded values `data` gives by key; `None` if it holds no Docker
+/// configuration. Credential helpers that it names are never run.
+pub fn auths<B: AsRef<[u8]>>(data: impl Fn(&str) -> Option<B>) -> Option<Value> {
+    let parsed = |key: &str| serde_json::from_slice::<Value>(data(key)?.as_ref()).ok();
+    let current = parsed(".dockerconfigjson").map(|config| field(&config, "auths").clone());
+    current.filter(Value::is_object).or_else(|| parsed(".dockercfg"))
+}
+
+/// The logins for an image, the most specific first. Each Secret is given as its UID and its [`auths`].
+pub fn of_secrets(secrets: impl IntoIterator<Item = (String, Value)>, image: &Reference) -> Vec<PullSecret> {
+    lookup(secrets, image).into_iter().map(|(uid, credentials)| PullSecret { uid, credentials }).collect()
+}
+
 /// A field of an object, in any case, as Go reads JSON.
 pub fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
     let mut fields = object.as_object().into_iter().flatten();

@@ -1,7 +1,10 @@
 //! A node's images: whether a Pod may use a cached one, pulls, and background upkeep.
 
+mod names;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +13,15 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::archives::Archives;
+use crate::cluster::Cluster;
+use crate::depot::Depot;
 use crate::engine::{Engine, Error, Image};
-use crate::keyring::PullSecret;
+use crate::keyring::{Credentials, PullSecret};
 use crate::options::{ImageOptions, Verification};
 use crate::puller::{Pulled, Puller};
+use crate::records::Records;
 use crate::reference::Reference;
+use crate::shipped::Name;
 use crate::store::Store;
 
 /// How often the archive directory is listed.
@@ -94,6 +101,16 @@ impl Manager {
         }
     }
 
+    /// Enables shipped images and copies. Only the first call counts.
+    pub fn connect(&self, cluster: Arc<dyn Cluster>) {
+        let _ = self.puller.cluster.set(cluster);
+    }
+
+    /// The node's files of shipped images.
+    pub fn depot(&self) -> &Arc<Depot> {
+        &self.puller.depot
+    }
+
     /// Imports archives and prunes records. Never returns.
     pub async fn run(&self) {
         let import = async {
@@ -117,19 +134,27 @@ impl Manager {
         tokio::select! { () = import => {}, () = prune => {} }
     }
 
-    /// Decides between the cached image and a pull.
+    /// Decides between the cached image and a pull. For a shipped image the policy does not count,
+    /// and the caller must have checked the Pod's namespace.
     pub async fn lookup(&self, request: &Request) -> Result<Lookup, Error> {
+        if Name::is_claimed_by(&request.image) {
+            // The pull says why a name is invalid.
+            let Ok(name) = request.image.as_written().parse::<Name>() else { return Ok(Lookup::Pull) };
+            let image = self.engine.inspect(&name.to_string()).await?;
+            return Ok(image.inspect(|image| self.lease(&image.id)).map_or(Lookup::Pull, Lookup::Present));
+        }
         if request.policy == PullPolicy::Always {
             return Ok(Lookup::Pull);
         }
         let mut archived = self.archived.subscribe();
         let imported = timeout_at(self.started + IMPORT_WAIT, archived.wait_for(Option::is_some)).await.is_ok();
         // Records are read second: an intent is on disk before its image can appear.
-        if let Some(image) = self.engine.inspect(&request.image.local_name()).await?
-            && self.allows(request, &image)?
-        {
-            self.lease(&image);
-            return Ok(Lookup::Present(image));
+        if let Some(image) = self.locate(&request.image).await? {
+            let (records, complete) = self.records()?;
+            if self.allows(&records, complete, request, &image).await? {
+                self.lease(&image.id);
+                return Ok(Lookup::Present(self.with_pin(&records, &request.image, image).await));
+            }
         }
         self.missed.notify_one();
         Ok(match request.policy {
@@ -139,11 +164,34 @@ impl Manager {
         })
     }
 
-    /// Pulls an image. Dropping the future cancels the pull, unless other Pods wait for it.
+    /// Pulls an image, or gets it from the cluster. Dropping the future cancels that, unless other Pods wait for it.
     pub async fn pull(&self, request: &Request) -> Result<Pulled, Error> {
         let pulled = self.puller.pull(&request.image, &request.secrets, request.policy == PullPolicy::Always).await?;
-        self.lease(&pulled.image);
+        self.lease(&pulled.image.id);
         Ok(pulled)
+    }
+
+    /// Has the engine load a shipped image from the depot, unless it has the name already.
+    pub async fn load_shipped(&self, name: &Name) -> Result<(), Error> {
+        self.puller.load_shipped(name).await.map(|image| self.lease(&image.id))
+    }
+
+    /// Asks the registry for a name's digest, with these logins and then the node's.
+    pub async fn resolve(&self, name: &Reference, logins: Vec<Credentials>) -> Result<String, Error> {
+        let secrets: Vec<_> =
+            logins.into_iter().map(|credentials| PullSecret { uid: String::new(), credentials }).collect();
+        self.puller.resolve(name, &secrets).await
+    }
+
+    /// Keeps garbage collection from an image during some work.
+    pub async fn leasing<T>(&self, id: &str, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            self.lease(id);
+            if let Ok(result) = timeout(LEASE / 2, &mut work).await {
+                return result;
+            }
+        }
     }
 
     /// Ids that garbage collection must keep: the archives' images, and those of containers
@@ -160,32 +208,46 @@ impl Manager {
         images.filter(|(_, record)| record.downloaded).map(|(id, _)| id).collect()
     }
 
-    fn allows(&self, request: &Request, image: &Image) -> Result<bool, Error> {
-        if self.verification == Verification::NeverVerify {
-            return Ok(true);
+    /// A node that verifies nothing goes on starting containers while its records are unreadable.
+    fn records(&self) -> Result<(Records, bool), Error> {
+        match self.store.read() {
+            Err(error) if self.verification == Verification::NeverVerify => {
+                tracing::warn!(%error, "ignoring the image pull records");
+                Ok((Records::default(), false))
+            }
+            read => read,
         }
-        let (records, complete) = self.store.read()?;
-        let trust_preloaded = complete && self.verification == Verification::NeverVerifyPreloadedImages;
+    }
+
+    async fn allows(&self, records: &Records, complete: bool, request: &Request, image: &Image) -> Result<bool, Error> {
+        let trust_preloaded = match self.verification {
+            _ if records.hides(&request.image, image) => return Ok(false),
+            Verification::NeverVerify => return Ok(true),
+            Verification::NeverVerifyPreloadedImages => complete && !self.is_unclaimed(records, image).await?,
+            Verification::AlwaysVerify => false,
+        };
         Ok(records.allows(&request.image, image, &request.secrets, trust_preloaded))
     }
 
-    fn lease(&self, image: &Image) {
+    fn lease(&self, id: &str) {
         let mut leases = self.leases.lock();
         leases.retain(|_, since| since.elapsed() < LEASE);
-        leases.insert(image.id.clone(), Instant::now());
+        leases.insert(id.to_owned(), Instant::now());
     }
 
     async fn prune(&self) -> Result<(), Error> {
         self.puller.settle().await?;
-        let mut gone = BTreeMap::new();
-        for (id, record) in self.store.read()?.0.images {
+        let (before, mut gone) = (self.store.read()?.0, BTreeSet::new());
+        for id in before.ids() {
             if self.engine.inspect(&id).await?.is_none() {
-                gone.insert(id, record);
+                gone.insert(id);
             }
         }
-        self.store.update(move |records| records.images.retain(|id, record| gone.get(id) != Some(record))).await
+        self.store.update(move |records| records.forget(gone, &before)).await
     }
 }
 
+#[cfg(test)]
+mod cluster_tests;
 #[cfg(test)]
 mod tests;

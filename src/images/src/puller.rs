@@ -1,23 +1,33 @@
 //! Runs pulls: shared between Pods with the same Secrets, one at a time for each
 //! reference, and a limited number in all.
 
+mod supply;
+
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
-use tokio::time::Instant;
+use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, watch};
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::cluster::Cluster;
+use crate::depot::Depot;
 use crate::engine::{Engine, Error, Image};
-use crate::keyring::PullSecret;
-use crate::options::ImageOptions;
+use crate::keyring::{Credentials, PullSecret};
+use crate::options::{ImageOptions, Verification};
 use crate::records::Origin;
 use crate::reference::Reference;
+use crate::shipped::Name;
 use crate::store::Store;
 use crate::{node_credentials, progress};
+
+/// For a tag's digest, with all logins together.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A successful pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,11 +41,16 @@ pub struct Pulled {
 /// See the module.
 pub struct Puller {
     engine: Arc<dyn Engine>,
+    pub cluster: OnceLock<Arc<dyn Cluster>>,
+    pub depot: Arc<Depot>,
     store: Store,
+    verification: Verification,
     config_files: Vec<PathBuf>,
     progress_timeout: Duration,
     downloads: progress::Downloads,
     slots: Semaphore,
+    /// Apart from the others, which a silent registry can hold for minutes.
+    shipped_slots: Semaphore,
     pulls: Mutex<Vec<Weak<Pull>>>,
     locks: Mutex<HashMap<String, Weak<AsyncMutex<()>>>>,
 }
@@ -44,6 +59,7 @@ pub struct Puller {
 struct Pull {
     name: String,
     secrets: Vec<PullSecret>,
+    fresh: bool,
     state: watch::Receiver<State>,
     _task: AbortOnDropHandle<()>,
 }
@@ -59,17 +75,21 @@ impl Puller {
         let configured = options.docker_config.clone();
         Self {
             engine,
+            cluster: OnceLock::new(),
+            depot: Arc::new(Depot::new(data_dir)),
             store,
+            verification: options.credentials_verification,
             config_files: configured.map_or_else(|| node_credentials::search_path(data_dir), |file| vec![file]),
             progress_timeout: Duration::from_secs(options.progress_timeout_seconds.get().into()),
             downloads: progress::Downloads::default(),
             slots: Semaphore::new(options.max_parallel_pulls.get().into()),
+            shipped_slots: Semaphore::new(options.max_parallel_pulls.get().into()),
             pulls: Mutex::default(),
             locks: Mutex::default(),
         }
     }
 
-    /// With `fresh`, the tag is resolved after this call, so a running pull is not joined.
+    /// With `fresh`, the registry resolves the tag after this call: no running pull is joined, and no copy will do.
     pub async fn pull(
         self: &Arc<Self>,
         name: &Reference,
@@ -94,16 +114,17 @@ impl Puller {
         let mut same =
             pulls.iter().filter_map(Weak::upgrade).filter(|pull| pull.name == name && pull.secrets == secrets);
         let joinable = |pull: &Arc<Pull>| match *pull.state.borrow() {
-            State::Queued => true,
-            State::Running => !fresh,
+            State::Queued => pull.fresh == fresh,
+            State::Running => !pull.fresh && !fresh,
             State::Done(_) => false,
         };
         if let Some(pull) = same.find(joinable) {
             return pull;
         }
         let (sender, state) = watch::channel(State::Queued);
-        let task = tokio::spawn(Arc::clone(self).queue(reference.clone(), secrets.to_vec(), sender));
-        let pull = Arc::new(Pull { name, secrets: secrets.to_vec(), state, _task: AbortOnDropHandle::new(task) });
+        let task = tokio::spawn(Arc::clone(self).queue(reference.clone(), secrets.to_vec(), fresh, sender));
+        let pull =
+            Arc::new(Pull { name, secrets: secrets.to_vec(), fresh, state, _task: AbortOnDropHandle::new(task) });
         pulls.push(Arc::downgrade(&pull));
         pull
     }
@@ -117,39 +138,83 @@ impl Puller {
         lock
     }
 
-    async fn queue(self: Arc<Self>, name: Reference, secrets: Vec<PullSecret>, state: watch::Sender<State>) {
-        let _turn = self.lock_for(&name).lock_owned().await;
-        let _slot = self.slots.acquire().await;
-        state.send_replace(State::Running);
-        let started = Instant::now();
-        let result = self.pull_and_record(&name, &secrets).await;
+    async fn queue(
+        self: Arc<Self>,
+        name: Reference,
+        secrets: Vec<PullSecret>,
+        fresh: bool,
+        state: watch::Sender<State>,
+    ) {
+        let mut started = Instant::now();
+        let result = if Name::is_claimed_by(&name) {
+            self.obtain_shipped(&name).await
+        } else {
+            let _turn = self.lock_for(&name).lock_owned().await;
+            let _slot = self.slots.acquire().await;
+            state.send_replace(State::Running);
+            started = Instant::now();
+            if fresh {
+                self.pull_and_record(&name, &secrets, &Notify::new()).await
+            } else {
+                self.pull_or_copy(&name, &secrets).await
+            }
+        };
         state.send_replace(State::Done(result.map(|image| Pulled { image, took: started.elapsed() })));
     }
 
     /// A failed pull leaves its intent to [`Self::settle`], as a cancelled one does.
-    async fn pull_and_record(&self, name: &Reference, secrets: &[PullSecret]) -> Result<Image, Error> {
+    /// `heard` is notified of each progress message.
+    async fn pull_and_record(&self, name: &Reference, secrets: &[PullSecret], heard: &Notify) -> Result<Image, Error> {
+        let previous_id = self.begin(name, !secrets.is_empty()).await?;
+        let attempt = |login: Option<Credentials>| {
+            let messages = self.engine.pull(name, login.as_ref()).inspect_ok(move |_| heard.notify_one()).boxed();
+            progress::follow(messages, self.progress_timeout, &self.downloads).boxed()
+        };
+        let (origin, ()) = self.try_logins(name, secrets, &attempt).await?;
+        let image = self.engine.inspect(&name.to_string()).await?.ok_or(Error::Vanished)?;
+        let changed = previous_id.as_ref() != Some(&image.id);
+        self.finish(name, image, origin, changed).await
+    }
+
+    /// Settles an earlier intent, and may write a new one. Returns the id that the name has so far.
+    async fn begin(&self, name: &Reference, with_intent: bool) -> Result<Option<String>, Error> {
         let before = self.engine.inspect(&name.to_string()).await?;
-        let previous_id = before.as_ref().map(|image| image.id.clone());
-        let (key, private) = (name.clone(), !secrets.is_empty());
+        let (key, previous_id) = (name.clone(), before.as_ref().map(|image| image.id.clone()));
         let begin = self.store.update(move |records| {
             records.settle(&key, before.as_ref());
-            if private {
+            if with_intent {
                 records.intents.insert(key.to_string(), before.map(|image| image.id));
             }
         });
-        begin.await?;
-        let origin = self.try_logins(name, secrets).await?;
-        let image = self.engine.inspect(&name.to_string()).await?.ok_or(Error::Vanished)?;
+        begin.await.map(|()| previous_id)
+    }
+
+    async fn finish(&self, name: &Reference, image: Image, origin: Origin, changed: bool) -> Result<Image, Error> {
         let (key, pulled) = (name.clone(), image.clone());
         let finish = self.store.update(move |records| {
             records.intents.remove(&key.to_string());
-            records.record(&key, &pulled, &origin, previous_id.as_ref() != Some(&pulled.id));
+            // It may lead to an earlier copy, which has another id and other users.
+            records.aliases.remove(&key.to_string());
+            records.record(&key, &pulled, &origin, changed);
         });
         finish.await.map(|()| image)
     }
 
+    /// A name's digest in its registry.
+    pub async fn resolve(&self, name: &Reference, secrets: &[PullSecret]) -> Result<String, Error> {
+        let cluster = self.cluster()?;
+        let attempt = |login: Option<Credentials>| async move { cluster.resolve(name, login.as_ref()).await }.boxed();
+        let resolved = timeout(RESOLVE_TIMEOUT, self.try_logins(name, secrets, &attempt)).await;
+        resolved.map_err(|_| Error::Stalled(RESOLVE_TIMEOUT))?.map(|(_, digest)| digest)
+    }
+
     /// Tries the Pod's logins, then the node's, and reports every distinct refusal.
-    async fn try_logins(&self, name: &Reference, secrets: &[PullSecret]) -> Result<Origin, Error> {
+    async fn try_logins<'a, T>(
+        &self,
+        name: &Reference,
+        secrets: &[PullSecret],
+        attempt: &(dyn Fn(Option<Credentials>) -> BoxFuture<'a, Result<T, Error>> + Sync),
+    ) -> Result<(Origin, T), Error> {
         let of_node = node_credentials::lookup(&self.config_files, name).await;
         let mut logins: Vec<_> =
             secrets.iter().map(|secret| (Some(&secret.credentials), Origin::Secret(secret.clone()))).collect();
@@ -160,8 +225,8 @@ impl Puller {
         }
         let mut refusals = Vec::new();
         for (login, origin) in logins {
-            match progress::follow(self.engine.pull(name, login), self.progress_timeout, &self.downloads).await {
-                Ok(()) => return Ok(origin),
+            match attempt(login.cloned()).await {
+                Ok(result) => return Ok((origin, result)),
                 Err(Error::Engine(refusal)) if refusals.contains(&refusal) => {}
                 Err(Error::Engine(refusal)) => refusals.push(refusal),
                 Err(error) => return Err(error),
@@ -175,8 +240,7 @@ impl Puller {
         for name in self.store.read()?.0.intents.into_keys() {
             let Ok(name) = name.parse::<Reference>() else { continue };
             let Ok(_turn) = self.lock_for(&name).try_lock_owned() else { continue };
-            let image = self.engine.inspect(&name.to_string()).await?;
-            self.store.update(move |records| records.settle(&name, image.as_ref())).await?;
+            self.begin(&name, false).await?;
         }
         Ok(())
     }

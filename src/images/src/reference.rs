@@ -71,6 +71,19 @@ impl Reference {
         self.version.starts_with('@')
     }
 
+    /// Its digest, with the algorithm.
+    pub fn digest(&self) -> Option<&str> {
+        self.version.strip_prefix('@')
+    }
+
+    /// Its repository with a digest, abbreviated as the engine would. `None` if that is no digest.
+    pub(crate) fn with_digest(&self, digest: &str) -> Option<Self> {
+        let repository = self.repository();
+        let short = repository.strip_prefix("docker.io/library/").or_else(|| repository.strip_prefix("docker.io/"));
+        let parse = |name: &str| format!("{name}@{digest}").parse::<Self>().ok();
+        short.and_then(parse).filter(|it| it.repository() == repository).or_else(|| parse(&repository))
+    }
+
     /// Whether it is a full image id.
     pub fn is_id(&self) -> bool {
         is_hex(self.text.strip_prefix("sha256:").unwrap_or(&self.text), 64)

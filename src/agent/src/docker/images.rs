@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::create::bind_file;
 use crate::engine::registry::Images;
 use crate::engine::{Engine, labels, message};
+use crate::pods::backoff::Schedule;
 use crate::pods::model::Desired;
 use crate::pods::registry;
 use crate::volumes::{VolumeError, pod_dir};
@@ -50,6 +51,12 @@ pub async fn prepare(
     tokio::select! { done = made => done, () = gone => Ok(()) }
 }
 
+/// The delays after failures to make a Pod's volumes, which are shorter if one has a shipped image.
+pub fn retries(desired: &Desired, usual: Schedule) -> Schedule {
+    let images = desired.spec().volumes.iter().flatten().filter_map(|it| it.image.as_ref()?.reference.as_deref());
+    images.fold(usual, |schedule, image| registry::retries(image, schedule))
+}
+
 async fn make(
     engine: &Engine,
     images: &Images,
@@ -74,8 +81,7 @@ async fn make(
 /// The id of a volume's image, which is pulled by the same rules as a container's.
 async fn fetch(images: &Images, desired: &Desired, source: &ImageVolumeSource) -> Result<String, String> {
     let name = source.reference.as_deref().unwrap_or_default();
-    let request = registry::request(desired, name, source.pull_policy.as_deref())
-        .map_err(|error| format!("couldn't parse image name {name:?}: {error}"))?;
+    let request = registry::request(desired, name, source.pull_policy.as_deref()).map_err(|error| error.to_string())?;
     let failed = |error| format!("failed to pull image {name:?}: {error}");
     match images.lookup(&request).await.map_err(failed)? {
         Lookup::Present(image) => Ok(image.id),

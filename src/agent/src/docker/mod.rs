@@ -24,6 +24,7 @@ mod outage;
 pub mod pause;
 pub(crate) mod pressure;
 mod read_ahead;
+mod room;
 mod shipped;
 mod storage;
 mod streams;

@@ -1,5 +1,6 @@
 //! Docker's image store, as the engine of [`barque_images`].
 
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,18 +9,17 @@ use std::time::Duration;
 use async_trait::async_trait;
 pub use barque_images::Manager as Images;
 use barque_images::keyring::Credentials;
-use barque_images::{Error, Image, Progress, Reference};
+use barque_images::{Details, Error, Image, Progress, Reference};
 use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
-use bollard::query_parameters::{CreateImageOptionsBuilder, ImportImageOptionsBuilder};
+use bollard::query_parameters::{CreateImageOptionsBuilder, ImportImageOptionsBuilder, RemoveImageOptions};
 use bollard::{Docker, body_try_stream};
-use bytes::BytesMut;
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use reqwest::header::HeaderMap;
-use tokio::io::AsyncReadExt as _;
 
-use super::{Engine, message};
+use super::{Engine, message, time};
 
 /// Longest time that the import of one archive may take.
 const LOAD_TIMEOUT: Duration = Duration::from_hours(1);
@@ -54,17 +54,70 @@ impl barque_images::Engine for Engine {
 
     async fn load(&self, archive: &Path) -> Result<Vec<String>, Error> {
         let file = tokio::fs::File::open(archive).await.map_err(|error| failed(error.into()))?;
-        let chunks = stream::try_unfold(file, |mut file| async move {
-            let mut chunk = BytesMut::with_capacity(LOAD_CHUNK_BYTES);
-            file.read_buf(&mut chunk).await.map(|read| (read > 0).then_some((chunk.freeze(), file)))
-        });
+        loaded_names(&self.import(Box::new(file.into_std().await)).await?)
+    }
+}
+
+impl Engine {
+    /// Imports an archive of one image, and returns its name or id.
+    pub(crate) async fn load_one(&self, archive: Box<dyn Read + Send>) -> Result<String, Error> {
+        let output = self.import(archive).await?;
+        let loaded = loaded_names(&output);
+        // The containerd image store keeps an image that it cannot unpack, which would count as present.
+        let broken = output.lines().find_map(loaded_name).filter(|_| loaded.is_err());
+        if let Some(image) = broken
+            && let Err(error) = self.docker.remove_image(&image, None::<RemoveImageOptions>, None).await
+        {
+            tracing::warn!(image, error = message(&error), "cannot remove an image that failed to load");
+        }
+        loaded?.pop().ok_or(Error::Vanished)
+    }
+
+    pub(crate) async fn image_details(&self, id: &str) -> Result<Details, Error> {
+        let image = self.docker.inspect_image(id).await.map_err(failed)?;
+        let mut details = Details::default();
+        details.created =
+            time(image.created.as_deref()).map_or(0, |at| i64::try_from(at.as_nanosecond()).unwrap_or(i64::MAX));
+        details.platform = format!("{}/{}", image.os.unwrap_or_default(), image.architecture.unwrap_or_default());
+        details.layers = image.root_fs.and_then(|root| root.layers).unwrap_or_default();
+        Ok(details)
+    }
+
+    /// A name's digest in its registry. Nothing is pulled.
+    pub(crate) async fn registry_digest(
+        &self,
+        image: &Reference,
+        login: Option<&Credentials>,
+    ) -> Result<String, Error> {
+        let found = self.docker.inspect_registry_image(&image.to_string(), for_engine(image, login)).await;
+        found.map_err(failed)?.descriptor.digest.ok_or_else(|| Error::Engine("the registry sent no digest".to_owned()))
+    }
+
+    /// The output of `docker load`.
+    async fn import(&self, archive: Box<dyn Read + Send>) -> Result<String, Error> {
         let options = ImportImageOptionsBuilder::new().quiet(true).build();
         let docker = self.docker.clone().with_timeout(LOAD_TIMEOUT);
-        let lines = docker.import_image(options, body_try_stream(chunks), None);
+        let lines = docker.import_image(options, body_try_stream(chunks(archive)), None);
         let output = lines.map_ok(|line| line.stream.unwrap_or_default()).boxed().try_collect::<String>();
         let output = tokio::time::timeout(LOAD_TIMEOUT, output).await.map_err(|_| Error::Stalled(LOAD_TIMEOUT))?;
-        loaded_names(&output.map_err(failed)?)
+        output.map_err(failed)
     }
+}
+
+fn chunks(archive: impl Read + Send + 'static) -> BoxStream<'static, io::Result<Bytes>> {
+    let chunks = stream::try_unfold(archive, |mut archive| async move {
+        let read = tokio::task::spawn_blocking(move || {
+            let mut chunk = Vec::with_capacity(LOAD_CHUNK_BYTES);
+            let read = Read::take(&mut archive, LOAD_CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+            io::Result::Ok((read > 0).then_some((Bytes::from(chunk), archive)))
+        });
+        read.await.map_err(io::Error::other)?
+    });
+    chunks.boxed()
+}
+
+fn loaded_name(line: &str) -> Option<String> {
+    Some(line.strip_prefix("Loaded image")?.split_once(": ")?.1.trim().to_owned())
 }
 
 fn failed(error: bollard::errors::Error) -> Error {
@@ -76,8 +129,7 @@ fn loaded_names(output: &str) -> Result<Vec<String>, Error> {
     if let Some(line) = output.lines().find(|line| line.starts_with("Error ")) {
         return Err(Error::Engine(line.to_owned()));
     }
-    let lines = output.lines().filter_map(|line| line.strip_prefix("Loaded image")?.split_once(": "));
-    let names: Vec<String> = lines.map(|(_, name)| name.trim().to_owned()).collect();
+    let names: Vec<String> = output.lines().filter_map(loaded_name).collect();
     if names.is_empty() { Err(Error::Engine("the archive holds no image".to_owned())) } else { Ok(names) }
 }
 
@@ -103,15 +155,7 @@ fn pull_with<'a>(
     image: &Reference,
     credentials: Option<&Credentials>,
 ) -> BoxStream<'a, Result<CreateImageInfo, bollard::errors::Error>> {
-    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let credentials = credentials.map(|credentials| DockerCredentials {
-        username: given(&credentials.username),
-        password: given(&credentials.password),
-        identitytoken: given(&credentials.identity_token),
-        // Not the entry's key, which may be a pattern: the containerd image store compares it with the host.
-        serveraddress: given(image.server()),
-        ..DockerCredentials::default()
-    });
+    let credentials = for_engine(image, credentials);
     let options = CreateImageOptionsBuilder::new().from_image(&image.to_string()).build();
     let steps = client.create_image(Some(options), None, credentials.clone()).boxed();
     if !image.has_digest() {
@@ -132,6 +176,18 @@ fn pull_with<'a>(
         Ok::<_, bollard::errors::Error>(CreateImageInfo::default())
     };
     steps.chain(stream::once(authorize)).boxed()
+}
+
+fn for_engine(image: &Reference, credentials: Option<&Credentials>) -> Option<DockerCredentials> {
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    credentials.map(|credentials| DockerCredentials {
+        username: given(&credentials.username),
+        password: given(&credentials.password),
+        identitytoken: given(&credentials.identity_token),
+        // Not the entry's key, which may be a pattern: the containerd image store compares it with the host.
+        serveraddress: given(image.server()),
+        ..DockerCredentials::default()
+    })
 }
 
 /// bollard writes credentials in standard base64. The engine wants the URL-safe alphabet,

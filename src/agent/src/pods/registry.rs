@@ -2,23 +2,52 @@
 
 pub use barque_images::keyring::Credentials;
 use barque_images::keyring::{self, PullSecret};
+use barque_images::shipped::{self, Name};
 use barque_images::{InvalidReference, PullPolicy, Reference, Request};
 use serde_json::Value;
 
+use super::backoff::Schedule;
 use super::model::Desired;
 
 /// Why a Pod waits for an image that may be in an archive.
 pub(crate) const IMPORTING: &str = "the node is importing its image archives";
 
-/// The request for the image of a container or volume.
-pub(crate) fn request(desired: &Desired, image: &str, policy: Option<&str>) -> Result<Request, InvalidReference> {
-    let image = image.parse()?;
+/// Longest delay between attempts to get a shipped image, in seconds. No registry needs to be spared.
+const MAX_SHIPPED_DELAY: u32 = 20;
+
+/// Why a Pod cannot have an image on any node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unusable {
+    #[error("couldn't parse image name {0:?}: {1}")]
+    Reference(String, InvalidReference),
+    #[error(transparent)]
+    Shipped(#[from] shipped::Invalid),
+    #[error("image \"{name}\" was shipped to namespace {}, and only Pods of that namespace can use it", .name.namespace())]
+    Namespace { name: Name },
+}
+
+/// The request for the image of a container or volume. Only this keeps a shipped image to its namespace.
+pub(crate) fn request(desired: &Desired, text: &str, policy: Option<&str>) -> Result<Request, Unusable> {
+    let image: Reference = text.parse().map_err(|error| Unusable::Reference(text.to_owned(), error))?;
+    if Name::is_claimed_by(&image) {
+        let name: Name = text.parse()?;
+        if name.namespace() != desired.namespace() {
+            return Err(Unusable::Namespace { name });
+        }
+        // So all Pods share one delivery.
+        return Ok(Request { image, policy: PullPolicy::IfNotPresent, secrets: Vec::new() });
+    }
     let policy = match policy {
         Some("Always") => PullPolicy::Always,
         Some("Never") => PullPolicy::Never,
         _ => PullPolicy::IfNotPresent,
     };
     Ok(Request { secrets: pull_secrets(desired, &image), image, policy })
+}
+
+/// The delays after failures to get an image.
+pub(crate) fn retries(image: &str, usual: Schedule) -> Schedule {
+    if image.parse::<Name>().is_ok() { Schedule { maximum: MAX_SHIPPED_DELAY, ..usual } } else { usual }
 }
 
 /// The Pod's logins for an image, the most specific first. Unreadable Secrets are skipped.
@@ -41,16 +70,13 @@ fn secret_names(desired: &Desired) -> impl Iterator<Item = &str> {
 }
 
 fn pull_secrets(desired: &Desired, image: &Reference) -> Vec<PullSecret> {
-    let found = keyring::lookup(secret_names(desired).filter_map(|name| auths(desired, name)), image);
-    found.into_iter().map(|(uid, credentials)| PullSecret { uid, credentials }).collect()
+    keyring::of_secrets(secret_names(desired).filter_map(|name| auths(desired, name)), image)
 }
 
-/// A Secret's UID and entries. Credential helpers that it names are never run.
+/// A Secret's UID and entries.
 fn auths(desired: &Desired, name: &str) -> Option<(String, Value)> {
     let secret = desired.secrets.get(name)?;
-    let parsed = |key: &str| serde_json::from_slice::<Value>(&secret.data.as_ref()?.get(key)?.0).ok();
-    let current = parsed(".dockerconfigjson").map(|config| keyring::field(&config, "auths").clone());
-    let entries = current.filter(Value::is_object).or_else(|| parsed(".dockercfg"))?;
+    let entries = keyring::auths(|key| Some(&secret.data.as_ref()?.get(key)?.0))?;
     Some((secret.metadata.uid.clone().unwrap_or_default(), entries))
 }
 
@@ -62,6 +88,17 @@ mod tests {
 
     use super::*;
     use crate::pods::testing::{desired, with_secret};
+
+    #[test]
+    fn a_shipped_image_is_only_for_its_namespace_however_it_is_spelled() {
+        let pod = desired(json!({"containers": []}));
+        let name = |namespace: &str| format!("{}/{namespace}/web:{}", shipped::REGISTRY, "a".repeat(24));
+        assert!(request(&pod, &name(pod.namespace()), None).is_ok());
+        let with_digest = format!("{}@sha256:{}", name(pod.namespace()), "b".repeat(64));
+        for image in [name("other"), name("other").replace("shipped", "Shipped"), with_digest] {
+            assert!(request(&pod, &image, None).is_err(), "{image}");
+        }
+    }
 
     #[test]
     fn the_most_specific_entry_comes_first() {

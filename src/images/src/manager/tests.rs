@@ -9,7 +9,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 use crate::engine::Progress;
-use crate::keyring::Credentials;
 
 const PRIVATE: &str = "r.example/private:a";
 
@@ -100,7 +99,7 @@ impl Node {
 }
 
 /// Secrets are given by UID and password.
-fn request(image: &str, secrets: &[(&str, &str)]) -> Request {
+pub(super) fn request(image: &str, secrets: &[(&str, &str)]) -> Request {
     let secret = |&(uid, password): &(&str, &str)| PullSecret {
         uid: uid.into(),
         credentials: Credentials { password: password.into(), ..Credentials::default() },

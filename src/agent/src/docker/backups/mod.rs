@@ -6,7 +6,6 @@
 mod commands;
 mod load;
 mod restore;
-mod room;
 mod shell;
 mod take;
 mod upkeep;
@@ -40,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::DockerRuntime;
+use super::{DockerRuntime, room};
 use crate::volumes::{BACKUPS, node_volumes};
 
 /// A task that no leader has named for so long is stopped.

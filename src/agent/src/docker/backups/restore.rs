@@ -119,7 +119,7 @@ async fn write(node: &Node, restic: &Restic, backup: &Backup, restore: &Restore)
     }
     tokio::select! {
         restored = restic.restore(backup, &target) => Ok(restored?),
-        error = room::exhausted(&disk, &eviction) => Err(error),
+        error = room::exhausted(&disk, &eviction) => Err(error.into()),
     }
 }
 

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use barque_eviction::images::{History, Image, Unused, has_registry_digests};
 use barque_eviction::signals::Signal;
+use barque_images::Reference;
+use barque_images::shipped::Name;
 use bollard::errors::Error;
+use bollard::models::ImageSummary;
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListImagesOptions, RemoveImageOptionsBuilder};
 use tokio::time::{Instant, sleep};
 
@@ -134,11 +137,18 @@ impl Manager {
         let found = shared.engine.docker.list_images(None::<ListImagesOptions>).await?;
         let all = ListContainersOptionsBuilder::new().all(true).build();
         used.extend(shared.engine.docker.list_containers(Some(all)).await?.into_iter().filter_map(|it| it.image_id));
+        let named: Vec<_> = found.iter().map(with_names).collect();
+        let replaceable = shared.images.replaceable(&named).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "keeping all shipped and copied images");
+            BTreeSet::new()
+        });
         let pulled = shared.images.pulled();
         let images = found.into_iter().map(|image| Image {
             in_use: used.contains(&image.id) || image.repo_tags.iter().any(|tag| tag == pause::IMAGE),
-            pullable: if self.sensors.containerd_store {
-                pulled.contains(&image.id)
+            pullable: if replaceable.contains(&image.id) {
+                true
+            } else if self.sensors.containerd_store {
+                pulled.contains(&image.id) && image.repo_tags.iter().all(|tag| tag.parse::<Name>().is_err())
             } else {
                 has_registry_digests(&image.repo_tags, &image.repo_digests)
             },
@@ -161,8 +171,9 @@ impl Manager {
         }
         for name in names {
             // One Pod with an invalid name must not stop the collection.
-            if let Ok(Some(image)) = self.runtime.shared.engine.image(&name).await {
-                unused.retain(|it| Some(&it.id) != image.id.as_ref());
+            let Ok(name) = name.parse::<Reference>() else { continue };
+            if let Ok(Some(image)) = self.runtime.shared.images.locate(&name).await {
+                unused.retain(|it| it.id != image.id);
             }
         }
     }
@@ -192,4 +203,9 @@ impl Manager {
             Err(error) => tracing::warn!(image = id, error = message(&error), "cannot remove unused image"),
         }
     }
+}
+
+fn with_names(image: &ImageSummary) -> barque_images::Image {
+    let names = image.repo_digests.iter().chain(&image.repo_tags).filter_map(|name| name.parse().ok()).collect();
+    barque_images::Image { id: image.id.clone(), names, ..barque_images::Image::default() }
 }

@@ -201,7 +201,7 @@ impl Worker {
                     _ => None,
                 };
                 let waiting = Waiting { reason: "FailedMount".to_owned(), message: text };
-                let failure = Failure::after(before, waiting, self.now(), SETUP);
+                let failure = Failure::after(before, waiting, self.now(), images::retries(desired, SETUP));
                 Volumes::Failed { failure, usable, key: desired.key }
             }
         };

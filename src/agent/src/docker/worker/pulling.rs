@@ -45,7 +45,9 @@ impl Worker {
                             self.begin_pull(desired, name, request, path);
                             return None;
                         }
-                        Ok(Lookup::Pull) => ("Failed", "ErrImagePull", Error::Vanished.to_string(), CRASH),
+                        Ok(Lookup::Pull) => {
+                            ("Failed", "ErrImagePull", Error::Vanished.to_string(), registry::retries(text, CRASH))
+                        }
                         Ok(Lookup::Importing) => {
                             self.retry_start(name, "ContainerCreating", registry::IMPORTING.to_owned(), SOON);
                             return None;
@@ -63,15 +65,13 @@ impl Worker {
                         ),
                     }
                 }
-                Err(error) => {
-                    let cause = format!("couldn't parse image name {text:?}: {error}");
-                    (
-                        "InspectFailed",
-                        "InvalidImageName",
-                        format!("Failed to apply default image tag {text:?}: {cause}"),
-                        CONFIG,
-                    )
-                }
+                Err(cause @ registry::Unusable::Reference(..)) => (
+                    "InspectFailed",
+                    "InvalidImageName",
+                    format!("Failed to apply default image tag {text:?}: {cause}"),
+                    CONFIG,
+                ),
+                Err(error) => ("InspectFailed", "InvalidImageName", error.to_string(), CONFIG),
             };
         self.tell(desired, "Warning", event, &message, path);
         self.tell(desired, "Warning", "Failed", &format!("Error: {reason}"), path);
@@ -130,7 +130,8 @@ impl Worker {
             Err(error) => {
                 self.tell(desired, "Warning", "Failed", &format!("Failed to pull image \"{image}\": {error}"), &path);
                 self.tell(desired, "Warning", "Failed", "Error: ErrImagePull", &path);
-                Pull::Failed(self.retry_start(&name, "ErrImagePull", error.to_string(), CRASH))
+                let schedule = registry::retries(image, CRASH);
+                Pull::Failed(self.retry_start(&name, "ErrImagePull", error.to_string(), schedule))
             }
         };
         self.memory.pulls.insert(name, state);

@@ -1,4 +1,4 @@
-//! Keeps a restore from filling the disk under the node's Pods.
+//! Keeps a restore or the copy of an image from filling the disk under the node's Pods.
 
 use std::io;
 use std::path::Path;
@@ -8,14 +8,12 @@ use barque_eviction::signals::Signal;
 use barque_eviction::thresholds::EvictionOptions;
 use nix::sys::statvfs::statvfs;
 
-use super::{TaskError, blocking};
-
 const POLL: Duration = Duration::from_millis(50);
 /// Stays free above the eviction threshold, for what is written between two looks. At most a twentieth of the disk.
 const MARGIN_BYTES: u64 = 256 << 20;
 
 /// A disk that is too small. The leader knows this error by its first words.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum NoRoom {
     #[error(
         "there is no room for the copy: it needs {} MiB, {} MiB are free, and {} MiB must stay free",
@@ -24,6 +22,8 @@ pub(super) enum NoRoom {
     Before { needed: u64, available: u64, reserve: u64 },
     #[error("there is no room for the copy: the disk ran short while it was written")]
     Meanwhile,
+    #[error(transparent)]
+    Unmeasured(#[from] io::Error),
 }
 
 fn judge(needed: u64, available: u64, capacity: u64, eviction: &EvictionOptions) -> Result<(), NoRoom> {
@@ -32,20 +32,21 @@ fn judge(needed: u64, available: u64, capacity: u64, eviction: &EvictionOptions)
 }
 
 /// Fails unless the directory's disk can take so many bytes without causing an eviction.
-pub(super) async fn check(directory: &Path, needed: u64, eviction: &EvictionOptions) -> Result<(), TaskError> {
+pub(super) async fn check(directory: &Path, needed: u64, eviction: &EvictionOptions) -> Result<(), NoRoom> {
     let directory = directory.to_owned();
-    let disk = blocking(move || statvfs(&directory).map_err(io::Error::from)).await?;
+    let disk = tokio::task::spawn_blocking(move || statvfs(&directory).map_err(io::Error::from)).await;
+    let disk = disk.map_err(io::Error::from)??;
     let [available, capacity] = [disk.blocks_available(), disk.blocks()].map(|it| it * disk.fragment_size());
-    Ok(judge(needed, available, capacity, eviction)?)
+    judge(needed, available, capacity, eviction)
 }
 
 /// Completes when the disk runs short. Small files take more than their size, and Pods write too.
-pub(super) async fn exhausted(directory: &Path, eviction: &EvictionOptions) -> TaskError {
+pub(super) async fn exhausted(directory: &Path, eviction: &EvictionOptions) -> NoRoom {
     loop {
         tokio::time::sleep(POLL).await;
         match check(directory, 0, eviction).await {
             Ok(()) => {}
-            Err(TaskError::NoRoom(_)) => return NoRoom::Meanwhile.into(),
+            Err(NoRoom::Before { .. }) => return NoRoom::Meanwhile,
             Err(error) => return error,
         }
     }
