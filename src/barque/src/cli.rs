@@ -15,6 +15,7 @@ use crate::cmd::dns_server::DnsServerArgs;
 use crate::cmd::doctor::DoctorArgs;
 use crate::cmd::drill::DrillCommand;
 use crate::cmd::generate::Document;
+use crate::cmd::image::ImageArgs;
 use crate::cmd::init::InitArgs;
 use crate::cmd::install::InstallArgs;
 use crate::cmd::join::JoinArgs;
@@ -99,6 +100,8 @@ pub enum Command {
     Cluster(ClusterArgs),
     /// List, move and abandon node-local volumes.
     Volume(VolumeArgs),
+    /// Ship local images to the cluster without a registry, and list or remove them.
+    Image(ImageArgs),
     /// Open the web console, logged in with the kubeconfig's credentials.
     Console(ConsoleArgs),
     /// Apply manifests or a Compose file: all objects or none.

@@ -17,7 +17,7 @@ use clap::CommandFactory;
 
 use crate::cli::{Cli, Command};
 use crate::cmd::{
-    agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, init, install, join, join_node,
+    agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, image, init, install, join, join_node,
     recovery, release, reset, schedule, server, volume, watchdog,
 };
 
@@ -92,6 +92,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Drill(args) => runtime()?.block_on(drill::run(args)),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),
         Command::Volume(args) => Ok(runtime()?.block_on(volume::run(args))?),
+        Command::Image(args) => Ok(runtime()?.block_on(image::run(args))?),
         Command::Restore(args) => Ok(runtime()?.block_on(recovery::restore(*args))?),
         Command::Recover(args) => Ok(runtime()?.block_on(recovery::recover(*args))?),
     }

@@ -2,10 +2,14 @@
 //! converts again with the names of the images.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use crate::node::Node;
 use crate::project::{Project, object_name};
-use crate::{Error, paths};
+use crate::{Error, Files, paths};
+
+/// Where the builder's Docker keeps the images that are shipped.
+const LOCAL_REPOSITORIES: &str = "localhost/barque-build";
 
 /// An image to build and push.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,7 +36,7 @@ pub struct Build {
     pub no_cache: bool,
     /// Whether to pull the base images even if they are present.
     pub pull: bool,
-    /// Where the image is pushed, without a tag.
+    /// Where the image is pushed, or the local name of one that is shipped. It has no tag.
     pub repository: String,
 }
 
@@ -43,18 +47,64 @@ impl Build {
     }
 }
 
+/// A service that can be built or pulled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OptionalBuild {
+    /// Its name in the Compose file.
+    pub service: String,
+    /// The name of its container.
+    pub container: String,
+    /// It has `pull_policy: build`.
+    pub is_preferred: bool,
+    /// Its context is a URL, or a directory with the Dockerfile.
+    pub has_context: bool,
+}
+
+impl OptionalBuild {
+    pub(crate) fn of(files: &dyn Files, name: &str, service: &Node<'_>) -> Option<Self> {
+        (!service.value["build"].is_null() && named_image(service).is_some()).then(|| Self {
+            service: name.to_owned(),
+            container: object_name(name),
+            is_preferred: service.value["pull_policy"] == "build",
+            has_context: paths::is_remote(&context(service)) || dockerfile(files, service).is_some(),
+        })
+    }
+}
+
+fn named_image<'a>(service: &Node<'a>) -> Option<&'a str> {
+    service.value["image"].as_str().filter(|image| !image.is_empty())
+}
+
+/// The context of a service's build, as [`paths::join`] spells it.
+pub fn context(service: &Node<'_>) -> String {
+    paths::join(paths::ROOT, service.value["build"]["context"].as_str().unwrap_or_default())
+}
+
+/// The text of a service's Dockerfile, if it can be read here.
+pub fn dockerfile(files: &dyn Files, service: &Node<'_>) -> Option<String> {
+    let section = &service.value["build"];
+    if let Some(text) = section["dockerfile_inline"].as_str() {
+        return Some(text.to_owned());
+    }
+    let path = paths::join(&context(service), section["dockerfile"].as_str().unwrap_or("Dockerfile"));
+    Some(String::from_utf8_lossy(&files.read(Path::new(&path)).ok()?.content).into_owned())
+}
+
 /// The image that a service runs. Until it is built, that is its repository without a tag.
 pub fn image(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Result<String, Error> {
     let named = service.get("image").text()?.filter(|image| !image.is_empty());
     let section = service.get("build");
     let Some(builder) = builder(project, name, service)? else {
-        section.skip("pass --registry to build it; the nodes pull `image` instead");
+        let flag = if project.choices.ships { "--build" } else { "--registry" };
+        section.skip(format!("pass {flag} to build it; the nodes pull `image` instead"));
         let why = if section.is_set() {
             "no image: pass --registry to build and push one"
         } else {
             "no image: name one under `image`"
         };
-        return named.map(str::to_owned).ok_or_else(|| service.error(why));
+        let chosen = project.choices.images.get(&object_name(name)).map(String::as_str);
+        return chosen.or(named).map(str::to_owned).ok_or_else(|| service.error(why));
     };
     let built = project.options.images.get(&builder).cloned();
     let repository = repository(project, &builder)?;
@@ -66,26 +116,35 @@ pub fn image(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Resul
     Ok(built.unwrap_or(repository))
 }
 
-/// Whether a service's image comes from the registry of the builds.
+/// Whether a service's image comes from a build.
 pub fn is_built(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<bool, Error> {
     Ok(builder(project, name, service)?.is_some())
 }
 
+/// Whether a service's image is pinned or shipped, so that a pull could not change it.
+pub fn is_immutable(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<bool, Error> {
+    Ok(project.choices.images.contains_key(&object_name(name))
+        || (project.options.registry.is_none() && is_built(project, name, service)?))
+}
+
+/// Whether a service has a `build` that is carried out.
+pub fn runs(project: &Project<'_>, name: &str, service: &Node<'_>) -> bool {
+    let is_shipped = project.choices.ships && (named_image(service).is_none() || project.choices.builds.contains(name));
+    !service.value["build"].is_null() && (is_shipped || project.options.registry.is_some())
+}
+
 /// The service whose build makes this one's image: itself, or another with the same `image`.
 fn builder(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<Option<String>, Error> {
-    if project.options.registry.is_none() {
+    if !service.value["build"].is_null() {
+        return Ok(runs(project, name, service).then(|| name.to_owned()));
+    }
+    if project.options.registry.is_none() && project.choices.builds.is_empty() {
         return Ok(None);
     }
-    if !service.value["build"].is_null() {
-        return Ok(Some(name.to_owned()));
-    }
-    let untagged = |service: &Node<'_>| {
-        let image = service.value["image"].as_str().filter(|image| !image.is_empty())?;
-        Some(image.trim_end_matches(":latest").to_owned())
-    };
+    let untagged = |service: &Node<'_>| named_image(service).map(|it| it.trim_end_matches(":latest").to_owned());
     let Some(image) = untagged(service) else { return Ok(None) };
     for (other_name, other) in project.services()? {
-        if !other.value["build"].is_null() && untagged(&other).as_ref() == Some(&image) {
+        if runs(project, other_name, &other) && untagged(&other).as_ref() == Some(&image) {
             return Ok(Some(other_name.to_owned()));
         }
     }
@@ -93,7 +152,9 @@ fn builder(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<Opti
 }
 
 fn repository(project: &Project<'_>, service: &str) -> Result<String, Error> {
-    let registry = project.options.registry.as_deref().unwrap_or_default().trim_end_matches('/');
+    let Some(registry) = project.options.registry.as_deref().map(|it| it.trim_end_matches('/')) else {
+        return Ok(format!("{LOCAL_REPOSITORIES}/{}/{}", project.name, object_name(service)));
+    };
     let (host, path) = registry.split_once('/').unwrap_or((registry, ""));
     // Docker takes any other name for an account on Docker Hub, where a new repository is public.
     let is_host = (host.contains(['.', ':']) || host == "localhost")

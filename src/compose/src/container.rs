@@ -23,6 +23,7 @@ pub fn convert(
     let image = build::image(project, name, service)?;
     let pull = service.get("pull_policy");
     let pull = match pull.text()? {
+        Some("always" | "never") if build::is_immutable(project, name, service)? => "IfNotPresent",
         Some("always") => "Always",
         // It keeps Compose from pulling what it builds, but the nodes have no other source.
         Some("never") if build::is_built(project, name, service)? => "IfNotPresent",

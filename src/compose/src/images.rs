@@ -65,6 +65,8 @@ pub struct Inspection {
     pub pod: Value,
     /// The resources of a service that runs the image, for a namespace that demands some.
     pub resources: Value,
+    /// Only the node of a running Pod will do, because it must hand over that Pod's anonymous volumes.
+    pub needs_node: bool,
     services: Vec<String>,
 }
 
@@ -141,6 +143,7 @@ impl Images {
                         image,
                         pod,
                         resources: container["resources"].clone(),
+                        needs_node: node.is_some(),
                         services: vec![name],
                     });
                 }

@@ -8,9 +8,11 @@
 //!
 //! Rules: <https://github.com/compose-spec/compose-spec>.
 
+mod binds;
 mod build;
 mod confine;
 mod container;
+mod dockerfile;
 mod document;
 mod dotenv;
 mod existing;
@@ -49,7 +51,7 @@ use std::{fmt, io};
 
 use serde_json::Value;
 
-pub use build::Build;
+pub use build::{Build, OptionalBuild};
 pub use confine::CONFINED;
 pub use existing::{Existing, holds_data};
 pub use identity::{environment, project_name};
@@ -106,6 +108,20 @@ pub struct Options {
     pub images: BTreeMap<String, String>,
     /// What the cluster already holds of the project.
     pub existing: Existing,
+}
+
+/// What a caller with a cluster has decided. The default changes nothing.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Choices {
+    /// The caller ships what it builds, so a service without `image` is built even without a registry.
+    pub ships: bool,
+    /// The services of the [`optional_builds`] that are built too.
+    pub builds: BTreeSet<String>,
+    /// Pinned or shipped images in place of `image`, by the name of the service's container.
+    pub images: BTreeMap<String, String>,
+    /// Accepts writable bind mounts of sources that the image has, and of configuration.
+    pub adapts_bind_mounts: bool,
 }
 
 /// The result of [`convert_with`].
@@ -190,15 +206,41 @@ pub fn convert_with_images(
     options: &Options,
     images: &Images,
 ) -> Result<Conversion, Error> {
+    convert_with_choices(input, files, options, images, &Choices::default())
+}
+
+/// The active services that have both `build` and `image`.
+///
+/// # Errors
+/// When a file is missing or malformed.
+pub fn optional_builds(input: &Input, files: &dyn Files, options: &Options) -> Result<Vec<OptionalBuild>, Error> {
+    let (log, images, choices) = (node::Log::new(&options.waived), Images::default(), Choices::default());
+    let (document, variables) = load::load(input, files, &log)?;
+    let root = node::Node::root(&document, &log);
+    let project = project::Project::new(root, input, &variables, files, options, &images, &choices)?;
+    Ok(project.services()?.iter().filter_map(|(name, service)| OptionalBuild::of(files, name, service)).collect())
+}
+
+/// Converts a project whose images may be shipped or pinned.
+///
+/// # Errors
+/// As [`convert_with`].
+pub fn convert_with_choices(
+    input: &Input,
+    files: &dyn Files,
+    options: &Options,
+    images: &Images,
+    choices: &Choices,
+) -> Result<Conversion, Error> {
     let log = node::Log::new(&options.waived);
     let (document, variables) = load::load(input, files, &log)?;
     let root = node::Node::root(&document, &log);
-    let mut project = project::Project::new(root.clone(), input, &variables, files, options, images)?;
+    let mut project = project::Project::new(root.clone(), input, &variables, files, options, images, choices)?;
     if !options.existing.jobs.is_empty() {
         // A Job that the cluster has in its earlier form keeps that: under a new name it would run a second time.
         let (unread, none) = (node::Log::new(&options.waived), Images::default());
         let root = node::Node::root(&document, &unread);
-        let mut earlier = project::Project::new(root, input, &variables, files, options, &none)?;
+        let mut earlier = project::Project::new(root, input, &variables, files, options, &none, choices)?;
         earlier.earlier_form = earlier.services()?.iter().map(|(name, _)| project::object_name(name)).collect();
         convert_services(&mut earlier)?;
         project.earlier_form = services_of_jobs(&earlier.objects, &options.existing.jobs);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::Error;
 use crate::node::Node;
 use crate::project::{Project, checksum, object_name};
+use crate::{Error, binds};
 
 /// Length of a chain of `volumes_from`.
 const MAX_INHERITANCE: usize = 32;
@@ -46,7 +46,29 @@ pub fn of<'a>(project: &Project<'a>, service: &str) -> Result<Vec<Mount<'a>>, Er
     let mut last: Vec<Mount<'a>> =
         all.into_iter().rev().filter(|mount| targets.insert(mount.target.trim_end_matches('/'))).collect();
     last.reverse();
+    if project.choices.adapts_bind_mounts {
+        let targets: Vec<&str> = last.iter().map(|mount| mount.target).collect();
+        last.retain_mut(|mount| adapt(project, service, mount, &targets));
+    }
     Ok(last)
+}
+
+/// Whether a mount stays. Only what would be refused is changed: a claim that exists, or that a waiver asks for, is kept.
+fn adapt(project: &Project<'_>, service: &str, mount: &mut Mount<'_>, targets: &[&str]) -> bool {
+    let (Source::Project(path), target) = (&mount.source, mount.target) else { return true };
+    let is_new = project.options.existing.lacks(&name_in_project(path));
+    if !is_new || mount.read_only || mount.is_inherited || mount.item.is_waived() {
+        return true;
+    }
+    if binds::is_built_source(project, service, path, target, targets) {
+        mount.item.skip(format!(
+            "the image has {path} at {target}, so apply again after changing it. \
+             What the service writes there is lost at each restart; give data a volume of its own"
+        ));
+        return false;
+    }
+    mount.read_only = binds::is_configuration(project.files, path, target, targets);
+    true
 }
 
 fn collect<'a>(

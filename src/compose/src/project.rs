@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::load::PROJECT_NAME;
 use crate::node::{Node, weight};
-use crate::{Build, Error, Files, Images, Input, Options, Variables};
+use crate::{Build, Choices, Error, Files, Images, Input, Options, Variables};
 
 pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
@@ -25,6 +25,7 @@ pub struct Project<'a> {
     pub name: String,
     pub options: &'a Options,
     pub images: &'a Images,
+    pub choices: &'a Choices,
     /// Services that keep the form which earlier releases gave them, by their Kubernetes names.
     pub earlier_form: BTreeSet<String>,
     pub builds: Vec<Build>,
@@ -76,6 +77,7 @@ impl<'a> Project<'a> {
         files: &'a dyn Files,
         options: &'a Options,
         images: &'a Images,
+        choices: &'a Choices,
     ) -> Result<Self, Error> {
         root.get("name").text()?;
         let given = variables.get(PROJECT_NAME).map_or("", String::as_str);
@@ -103,6 +105,7 @@ impl<'a> Project<'a> {
             name,
             options,
             images,
+            choices,
             earlier_form: BTreeSet::new(),
             builds: Vec::new(),
             rollback: None,

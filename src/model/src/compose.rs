@@ -1,6 +1,7 @@
 //! What the converter of Compose files and the nodes agree on, where Kubernetes has no field for it.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// Label of a node whose agent acts on all that this module names, except [`ONE_OFF`].
 pub const NODE_LABEL: &str = "barque.dev/compose-images";
@@ -24,6 +25,7 @@ pub const ALL_PORTS: &str = "barque.dev/all-ports";
 pub const ADDRESS_OF: &str = "barque.dev/address-of";
 /// Annotation of such a Service: in the one Pod that it selects, its names resolve to that Pod, so that it can bind to them.
 pub const SINGLE: &str = "barque.dev/single";
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// What an image declares that Kubernetes ignores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,35 @@ pub struct Image {
     /// Its `HEALTHCHECK`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
+}
+
+impl Image {
+    /// From the `Config` that Docker reports of an image.
+    pub fn from_config(name: String, config: &Value) -> Self {
+        let words = |list: &Value| -> Vec<String> {
+            list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+        };
+        let mut volumes: Vec<String> =
+            config["Volumes"].as_object().into_iter().flat_map(|it| it.keys()).cloned().collect();
+        volumes.sort();
+        let (check, mut shell) = (&config["Healthcheck"], words(&config["Shell"]));
+        if shell.is_empty() {
+            shell = vec!["/bin/sh".to_owned(), "-c".to_owned()];
+        }
+        let command = match words(&check["Test"]).split_first() {
+            Some((kind, command)) if kind == "CMD" => command.to_vec(),
+            Some((kind, script)) if kind == "CMD-SHELL" => [shell.as_slice(), script].concat(),
+            _ => Vec::new(),
+        };
+        let count = |field: &str| check[field].as_u64().unwrap_or(0);
+        let healthcheck = (!command.is_empty()).then(|| Healthcheck {
+            command,
+            interval_seconds: count("Interval").div_ceil(NANOS_PER_SECOND),
+            timeout_seconds: count("Timeout").div_ceil(NANOS_PER_SECOND),
+            retries: count("Retries"),
+        });
+        Self { name, volumes, healthcheck }
+    }
 }
 
 /// A `HEALTHCHECK`. Zero stands for Docker's default.

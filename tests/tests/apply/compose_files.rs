@@ -79,7 +79,7 @@ async fn a_project_is_built_and_routed() {
     hosts.node_ready("h1").await;
     project.step("the cluster is ready");
 
-    assert_has(&project.apply("hello", "").await.fails(), "pass --registry");
+    assert_has(&project.apply("hello", "-o yaml").await.fails(), "pass --registry");
     let (registry, tags) = (format!("--registry {REGISTRY}"), format!("http://{REGISTRY}/v2/site-web/tags/list"));
     // The registry does not run yet: a dry run does not need it, and a failed push applies nothing.
     assert_has(&project.apply("hello", &format!("{registry} --dry-run")).await.ok(), "deployment.apps/web created");

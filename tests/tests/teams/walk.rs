@@ -18,7 +18,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
     one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
-    configuration restart-on-change hook-run inputs \
+    configuration restart-on-change hook-run inputs pinned-images \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces";
 /// Admission checks these; see [`guarded`].
 const GUARDED: &str = "acme failover publish";
@@ -69,6 +69,9 @@ fn routes() -> Vec<(Method, String, String)> {
             (Some(selector), _) if selector.as_str() == "full" => "?full=true",
             (Some(_), _) => "?revision=1",
             (None, "/volume-backups") => "?namespace=other",
+            (None, "/images" | "/images/chunks" | "/images/commit") if &it[1] != "POST" || &it[2] != "/images" => {
+                "?namespace=other&image=shipped.barque.internal/other/x:000000000000000000000000"
+            }
             (None, "/apply") => "?fieldManager=walk&namespace=other",
             (None, path) if path.ends_with("/rollback") => "?revision=1&to=0",
             (None, path) if path.ends_with("/remove") || path.ends_with("/hooks") => "?revision=1",

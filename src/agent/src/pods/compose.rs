@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use barque_api::compose::{self, Healthcheck, Image};
+use barque_api::compose::{self, Image};
 use barque_api::k8s_openapi::api::core::v1::{Container, Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use bollard::models::ImageConfig;
@@ -13,7 +13,6 @@ use crate::services::Services;
 
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
-const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Labels the node.
 pub(crate) fn offer(node: &mut Node) {
@@ -70,26 +69,7 @@ pub(crate) fn own_names(pod: &Pod, services: &Services) -> Vec<String> {
 
 /// What an image's configuration declares.
 pub(crate) fn describe(container: &Container, config: ImageConfig) -> Image {
-    let mut image = Image::default();
-    image.name = container.image.clone().unwrap_or_default();
-    image.volumes = config.volumes.unwrap_or_default();
-    image.volumes.sort();
-    let check = config.healthcheck.unwrap_or_default();
-    let mut healthcheck = Healthcheck::default();
-    healthcheck.command = match check.test.unwrap_or_default().split_first() {
-        Some((kind, command)) if kind == "CMD" => command.to_vec(),
-        Some((kind, script)) if kind == "CMD-SHELL" => {
-            let shell = config.shell.filter(|shell| !shell.is_empty());
-            [&shell.unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]), script].concat()
-        }
-        _ => Vec::new(),
-    };
-    let count = |value: Option<i64>| value.and_then(|value| u64::try_from(value).ok()).unwrap_or(0);
-    healthcheck.interval_seconds = count(check.interval).div_ceil(NANOS_PER_SECOND);
-    healthcheck.timeout_seconds = count(check.timeout).div_ceil(NANOS_PER_SECOND);
-    healthcheck.retries = count(check.retries);
-    image.healthcheck = (!healthcheck.command.is_empty()).then_some(healthcheck);
-    image
+    Image::from_config(container.image.clone().unwrap_or_default(), &serde_json::json!(config))
 }
 
 /// Has a container wait, with the description of its image as the message.
@@ -134,6 +114,12 @@ mod tests {
         assert_eq!(own_names(&pod(labels), &all), ["my_db", "db"]);
         let of_chart = pod(json!({NAME_LABEL: "db", PROJECT_LABEL: "shop", "app.kubernetes.io/instance": "x"}));
         assert!(service(&of_chart).is_none() && own_names(&of_chart, &all).is_empty());
+    }
+
+    #[test]
+    fn an_images_volumes_are_described() {
+        let config = serde_json::from_value(json!({"Volumes": {"/b": {}, "/a": {}}})).unwrap();
+        assert_eq!(describe(&Container::default(), config).volumes, ["/a", "/b"]);
     }
 
     #[test]

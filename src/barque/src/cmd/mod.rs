@@ -13,6 +13,7 @@ pub mod doctor;
 pub mod drill;
 mod files;
 pub mod generate;
+pub mod image;
 pub mod init;
 mod init_addresses;
 mod init_network;

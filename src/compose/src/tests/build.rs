@@ -66,3 +66,59 @@ fn what_would_build_or_publish_something_else_is_an_error() {
         assert!(error.starts_with(expected), "{keys}: {error}");
     }
 }
+
+/// For a cluster that has these claims.
+fn chosen(text: &str, files: &[(&str, &str)], claims: &[Value], choices: &Choices) -> Result<Conversion, Error> {
+    let sources = vec![("compose.yaml".to_owned(), text.to_owned())];
+    let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
+    let options = Options { existing: Existing::of(claims, &[], &[]), ..Options::default() };
+    convert_with_choices(&input, &Memory(files), &options, &Images::default(), choices)
+}
+
+#[test]
+fn a_service_with_an_image_is_shipped_only_by_choice() {
+    let text = "services: {api: {build: .}, db: {build: ., image: i}, web: {image: i, pull_policy: always}}";
+    for (builds, count, expected) in
+        [(None, 1, ["i", "Always"]), (Some("db".to_owned()), 2, ["localhost/barque-build/shop/db", "IfNotPresent"])]
+    {
+        let choices = Choices { ships: true, builds: builds.into_iter().collect(), ..Choices::default() };
+        let conversion = chosen(text, &[], &[], &choices).unwrap();
+        let container = conversion.converted.container();
+        assert_eq!(conversion.builds.len(), count);
+        assert_eq!([&container["image"], &container["imagePullPolicy"]], expected);
+    }
+}
+
+#[test]
+fn a_new_pin_makes_a_new_job() {
+    let [first, second] = ["i:1@a", "i:1@b"].map(|pin| {
+        let choices = Choices { images: [("web".to_owned(), pin.to_owned())].into(), ..Choices::default() };
+        let objects = chosen(&web("deploy: {mode: replicated-job}"), &[], &[], &choices).unwrap().converted.objects;
+        objects.iter().find(|it| it["kind"] == "Job").unwrap()["metadata"]["name"].clone()
+    });
+    assert_ne!(first, second);
+}
+
+#[test]
+fn sources_and_configuration_need_no_claim_but_data_is_refused() {
+    let choices = Choices { ships: true, adapts_bind_mounts: true, ..Choices::default() };
+    let volume = |mount: &str, file: &str, claims: &[Value]| {
+        let text = format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}");
+        let files = [("./app/Dockerfile", "FROM a\nCOPY . /code"), (file, "x")];
+        chosen(&text, &files, claims, &choices).map(|it| it.converted.template()["spec"]["volumes"][0].clone())
+    };
+    assert_eq!(volume("./app:/code", "./app/main.py", &[]), Ok(Value::Null));
+    assert_eq!(volume("./app/src:/code/src", "./app/src/main.py", &[]), Ok(Value::Null));
+    assert!(volume("./etc:/etc/app", "./etc/app.yml", &[]).unwrap()["secret"].is_object());
+    let claim = json!({"metadata": {"name": mounts::name_in_project("./app")}});
+    assert!(volume("./app:/code", "./app/main.py", &[claim]).unwrap()["persistentVolumeClaim"].is_object());
+    for (mount, file) in [
+        ("./app:/elsewhere", "./app/main.py"),
+        ("./app:/code", "./app/db/app.sqlite3"),
+        ("./app:/code", "./app/uploads/a.png"),
+        ("./app/state:/code/state", "./app/state/a"),
+        ("./etc:/etc/app", "./etc/gravity.db"),
+    ] {
+        assert!(volume(mount, file, &[]).unwrap_err().message.contains("are not copied"), "{mount} {file}");
+    }
+}

@@ -37,11 +37,14 @@ pub enum BuildError {
 ///
 /// The tag comes from the image's id, so an unchanged build restarts nothing, and a
 /// rollback finds the earlier image.
-pub fn run(builds: &[Build], directory: &ProjectDirectory, push: bool) -> Result<BTreeMap<String, String>, BuildError> {
+pub fn for_registry(
+    builds: &[Build],
+    directory: &ProjectDirectory,
+    push: bool,
+) -> Result<BTreeMap<String, String>, BuildError> {
     let mut images = BTreeMap::new();
     for build in builds {
-        errln!("Building {}", build.service);
-        images.insert(build.service.clone(), build_image(build, directory)?);
+        images.insert(build.service.clone(), build_image(build, directory, None)?.name);
     }
     if push {
         for (service, image) in &images {
@@ -52,7 +55,18 @@ pub fn run(builds: &[Build], directory: &ProjectDirectory, push: bool) -> Result
     Ok(images)
 }
 
-fn build_image(build: &Build, directory: &ProjectDirectory) -> Result<String, BuildError> {
+/// Builds an image, and returns its id. Each build takes over one local tag, which keeps the cache from being pruned.
+pub fn for_shipping(build: &Build, directory: &ProjectDirectory) -> Result<String, BuildError> {
+    Ok(build_image(build, directory, Some("latest"))?.id)
+}
+
+struct Built {
+    id: String,
+    name: String,
+}
+
+fn build_image(build: &Build, directory: &ProjectDirectory, fixed_tag: Option<&str>) -> Result<Built, BuildError> {
+    errln!("Building {}", build.service);
     let scratch = tempfile::tempdir().map_err(BuildError::Temporary)?;
     // With the containerd image store, `--iidfile` can give a digest by which Docker does not find the image.
     let temporary = format!("barque-build:{}", barque_api::world::World::system().new_uid());
@@ -66,10 +80,10 @@ fn build_image(build: &Build, directory: &ProjectDirectory) -> Result<String, Bu
     docker(&build.service, "build", &arguments(build, directory, &temporary), input)?;
     let id = docker(&build.service, "inspect", &["--format={{.Id}}".into(), temporary.as_str().into()], Stdio::null())?;
     let tag = tag(&id).ok_or_else(|| BuildError::NoImage { service: build.service.clone() })?;
-    let image = format!("{}:{tag}", build.repository);
+    let image = format!("{}:{}", build.repository, fixed_tag.unwrap_or(tag));
     docker(&build.service, "tag", &["--".into(), temporary.as_str().into(), image.as_str().into()], Stdio::null())?;
     docker(&build.service, "rmi", &[temporary.into()], Stdio::null())?;
-    Ok(image)
+    Ok(Built { id: id.trim().to_owned(), name: image })
 }
 
 fn tag(id: &str) -> Option<&str> {

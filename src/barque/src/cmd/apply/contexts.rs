@@ -124,7 +124,7 @@ async fn roll_out(steps: &mut [Step<'_>], request: Request<'_>) -> Result<(), Ap
 
 impl<'a> Step<'a> {
     async fn check(cluster: &'a Cluster, sources: &mut Sources, request: Request<'_>) -> Result<Self, ApplyError> {
-        let manifests = sources.manifests(Some(&cluster.remote), request.dry_run).await?;
+        let manifests = sources.manifests(Some(cluster), request.dry_run).await?;
         let checkable = First { cluster, manifests: &manifests, request }.checkable().await?;
         let preview = Request { dry_run: true, ..request }.apply(cluster, &checkable.manifests()).await?;
         if request.dry_run {

@@ -42,14 +42,14 @@ pub struct Differs;
 
 /// Runs the command.
 pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
-    let mut sources = Sources::read(&args.sources)?;
+    let mut sources = Sources::read(&args.sources, true)?;
     let clusters = Cluster::open_all(&args.remote)?;
-    sources.build(false)?;
+    sources.prepare(&clusters, false).await?;
     let key = World::system().new_uid();
     let request = Request { args: &args.request, watch: Watch::default(), dry_run: true, key: &key };
     let mut output = String::new();
     for cluster in &clusters {
-        let manifests = sources.manifests(Some(&cluster.remote), true).await?;
+        let manifests = sources.manifests(Some(cluster), true).await?;
         let plan = First { cluster, manifests: &manifests, request }.checkable().await?;
         let applied = request.apply(cluster, &plan.manifests()).await?;
         for item in applied.items {

@@ -7,6 +7,7 @@ use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
 use crate::cmd::files::label;
+use crate::cmd::image::error::ImageError;
 use crate::cmd::release::cluster::ContextsError;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::error::HookError;
@@ -19,6 +20,22 @@ pub enum ApplyError {
     Compose(#[from] barque_compose::Error),
     #[error(transparent)]
     Build(#[from] BuildError),
+    #[error("nothing was applied: cannot ship {image}")]
+    Ship { image: String, source: ImageError },
+    #[error("--ship {image}: no container in the files has this image")]
+    Unnamed { image: String },
+    #[error("{server} cannot hold shipped images; upgrade all masters, or pass --registry to push what Compose builds")]
+    NoShipping { server: String },
+    #[error("{server} cannot pin images; upgrade all masters, or leave out --pin-images and --pull")]
+    NoPins { server: String },
+    #[error("nothing was applied: cannot look up {image} in its registry, as --pull or its pull policy asks: {why}")]
+    Unresolved { image: String, why: String },
+    #[error("--pull needs --pin-images: without a pin, a new image under the same tag is not deployed")]
+    PullWithoutPins,
+    #[error("-o yaml uses no cluster, so it neither ships nor pins; add --dry-run to see the images' names")]
+    NeedsCluster,
+    #[error("--build needs a Compose file")]
+    NothingToBuild,
     #[error("--env-file, --profile, --waive and --registry need a Compose file")]
     NoComposeFile,
     #[error("there is no Compose file in this directory or above it; name the files with -f")]

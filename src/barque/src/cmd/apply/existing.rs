@@ -2,10 +2,24 @@
 
 use barque_admin::call::Options;
 use barque_admin::remote::{Remote, RemoteError};
+use barque_api::validation::Fields as _;
 use barque_compose::{Conversion, Existing, Images, PER_NODE_VOLUMES, holds_data};
 use barque_process::errln;
+use futures::{StreamExt as _, TryStreamExt as _};
 use reqwest::Method;
 use serde_json::{Value, json};
+
+use super::containers;
+use crate::cmd::release::hooks::client::Client;
+
+const CONCURRENCY: usize = 8;
+
+/// What earlier applies have left of a project.
+pub struct Live {
+    pub images: Images,
+    /// The newest of each service that the project still has.
+    pub workloads: Vec<Value>,
+}
 
 /// The project's namespace, and the query that selects its objects, for URLs.
 fn scope(conversion: &Conversion) -> (String, String) {
@@ -13,8 +27,7 @@ fn scope(conversion: &Conversion) -> (String, String) {
     (namespace, format!("labelSelector=app.kubernetes.io%2Fpart-of%3D{}", conversion.project))
 }
 
-/// What earlier applies have noted of the project's images.
-pub async fn read_images(remote: &Remote, conversion: &Conversion) -> Result<Images, RemoteError> {
+pub async fn read_live(remote: &Remote, conversion: &Conversion) -> Result<Live, RemoteError> {
     let (namespace, of_project) = scope(conversion);
     // What the user may not list is inspected again.
     let all = async |group: &str, resource: &str| match list(
@@ -33,7 +46,25 @@ pub async fn read_images(remote: &Remote, conversion: &Conversion) -> Result<Ima
         all("api", "pods"),
         all("api", "persistentvolumeclaims"),
     )?;
-    Ok(Images::of(&[jobs, daemon_sets, deployments].concat(), &pods, &claims))
+    let found = [jobs, daemon_sets, deployments].concat();
+    let services = conversion.converted.objects.iter().filter_map(|it| containers::first(it)["name"].as_str());
+    let newest = services.filter_map(|name| {
+        let own = found.iter().filter(|it| containers::first(it)["name"] == name);
+        own.max_by_key(|&it| it["metadata"].text("creationTimestamp")).cloned()
+    });
+    Ok(Live { images: Images::of(&found, &pods, &claims), workloads: newest.collect() })
+}
+
+/// For each object, the workload that the cluster has under its name, or null.
+pub async fn read_workloads(remote: &Remote, namespace: &str, objects: &[Value]) -> Result<Vec<Value>, RemoteError> {
+    let client = Client { remote, namespace, manager: "", force: false };
+    let reads = objects.iter().map(|object| async move {
+        if containers::first(object).is_null() || object["metadata"].text("name").is_empty() {
+            return Ok(Value::Null);
+        }
+        client.live(object).await.map(Option::unwrap_or_default)
+    });
+    futures::stream::iter(reads).buffered(CONCURRENCY).try_collect().await
 }
 
 /// Makes no request for a project without claims, host paths and Jobs.

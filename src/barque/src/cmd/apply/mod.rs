@@ -1,16 +1,21 @@
 //! `barque apply`: manifests and Compose files, in one transaction that is recorded as a release.
 
 mod build;
+mod containers;
 mod contexts;
+mod delivery;
 pub mod diff;
 mod error;
 mod existing;
 mod first;
 mod images;
 mod neighbours;
+mod pins;
 mod project;
 mod request;
+mod shipping;
 mod sources;
+mod tags;
 
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::releases::RevisionId;
@@ -72,11 +77,12 @@ enum Format {
 
 /// Runs the command.
 pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
-    let mut sources = Sources::read(&args.sources)?;
     let dry_run = args.dry_run.is_some();
-    if args.output == Format::Yaml && !dry_run {
+    let has_cluster = args.output != Format::Yaml || dry_run;
+    let mut sources = Sources::read(&args.sources, has_cluster)?;
+    if !has_cluster {
         // Whoever applies the manifests needs their images.
-        sources.build(true)?;
+        sources.prepare(&[], true).await?;
         let manifests = sources.manifests(None, false).await?;
         errln!("Nothing was applied: -o yaml only prints the manifests.");
         out!("{}", yaml(&manifests));
@@ -86,7 +92,7 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     if args.output == Format::Yaml && clusters.len() > 1 {
         return Err(ApplyError::YamlOfSeveral);
     }
-    sources.build(!dry_run)?;
+    sources.prepare(&clusters, !dry_run).await?;
     let key = args.idempotency_key.clone().unwrap_or_else(|| World::system().new_uid());
     let watch = Watch {
         rollback: args.rollback_on_failure,
@@ -96,7 +102,7 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     };
     let request = Request { args: &args.request, watch, dry_run, key: &key };
     if let [cluster] = clusters.as_slice() {
-        let manifests = sources.manifests(Some(&cluster.remote), dry_run).await?;
+        let manifests = sources.manifests(Some(cluster), dry_run).await?;
         return apply(cluster, &manifests, request, args.output).await;
     }
     let output = if args.output == Format::Json { Output::Json } else { Output::Text };

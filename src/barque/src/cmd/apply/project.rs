@@ -1,19 +1,32 @@
 //! A Compose project on its way to one or more clusters: converted once to find its builds and
 //! claims, built once, and converted again for each cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use barque_admin::remote::Remote;
-use barque_compose::{Conversion, Images, Input, Options, Warning, convert_with, convert_with_images};
+use barque_admin::images::Resolution;
+use barque_admin::remote::{Remote, RemoteError};
+use barque_api::compose::Image;
+use barque_api::validation::Fields as _;
+use barque_compose::{
+    Choices, Conversion, Images, Input, OptionalBuild, Options, Warning, convert_with_choices, optional_builds,
+};
+use barque_images::reference::Reference;
+use barque_images::shipped::Name;
 use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use serde_json::Value;
 
 use super::error::{ApplyError, unreadable};
-use super::{build, existing, images};
+use super::existing::Live;
+use super::shipping::Shipper;
+use super::tags::{Lookup, tag};
+use super::{build, containers, existing, images};
 use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::files::{ProjectDirectory, label};
+use crate::cmd::image::local::{Local, has_docker};
+use crate::cmd::release::cluster::Cluster;
 
 /// How Compose files are converted.
 #[derive(Debug, Args)]
@@ -27,9 +40,12 @@ pub struct ComposeArgs {
     /// Compose: ignore this key, even if that may widen access or leave data behind.
     #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     waive: Vec<String>,
-    /// Compose: build the services that have `build` with the local Docker, and push them to this registry.
+    /// Compose: build all services that have `build`, and push them to this registry instead of shipping them.
     #[arg(long, value_name = "REGISTRY", value_parser = NonEmptyStringValueParser::new())]
     registry: Option<String>,
+    /// Compose: also build the services that have both `build` and `image`, instead of pulling them.
+    #[arg(long)]
+    build: bool,
 }
 
 pub struct Project {
@@ -38,6 +54,10 @@ pub struct Project {
     input: Input,
     directory: ProjectDirectory,
     options: Options,
+    choices: Choices,
+    optional: Vec<OptionalBuild>,
+    /// The images to ship, in the order of the draft's builds.
+    built: Vec<Local>,
     /// Without built images, and without knowledge of any cluster.
     draft: Conversion,
     warned: BTreeSet<Warning>,
@@ -49,8 +69,12 @@ impl Project {
         args: &ComposeArgs,
         namespace: Option<String>,
         ComposeFiles { files, environment }: &ComposeFiles,
+        has_cluster: bool,
     ) -> Result<Option<Self>, ApplyError> {
         let Some((first, _)) = files.first() else {
+            if args.build {
+                return Err(ApplyError::NothingToBuild);
+            }
             let has_none =
                 args.env_file.is_empty() && args.profile.is_empty() && args.waive.is_empty() && args.registry.is_none();
             return if has_none { Ok(None) } else { Err(ApplyError::NoComposeFile) };
@@ -66,44 +90,154 @@ impl Project {
             profiles: args.profile.clone(),
         };
         let options = Options { waived: args.waive.clone(), registry: args.registry.clone(), ..Options::default() };
-        let draft = convert_with(&input, &directory, &options)?;
-        Ok(Some(Self { origin: label(first), input, directory, options, draft, warned: BTreeSet::new() }))
+        let optional =
+            if args.registry.is_none() { optional_builds(&input, &directory, &options)? } else { Vec::new() };
+        let mut choices = Choices::default();
+        (choices.ships, choices.adapts_bind_mounts) = (has_cluster || args.build, has_cluster);
+        if args.build {
+            choices.builds.extend(optional.iter().map(|it| it.service.clone()));
+        }
+        let draft = convert_with_choices(&input, &directory, &options, &Images::default(), &choices)?;
+        let (origin, built, warned) = (label(first), Vec::new(), BTreeSet::new());
+        Ok(Some(Self { origin, input, directory, options, choices, optional, built, draft, warned }))
     }
 
-    pub fn build(&mut self, push: bool) -> Result<(), ApplyError> {
-        if !self.draft.builds.is_empty() {
-            self.options.images = build::run(&self.draft.builds, &self.directory, push)?;
+    fn converted(&self, options: &Options, images: &Images) -> Result<Conversion, barque_compose::Error> {
+        convert_with_choices(&self.input, &self.directory, options, images, &self.choices)
+    }
+
+    pub fn namespace(&self) -> &str {
+        &self.draft.converted.namespace
+    }
+
+    pub fn ships(&self) -> bool {
+        self.options.registry.is_none() && !self.draft.builds.is_empty()
+    }
+
+    /// Drafts of the workloads whose images are not built.
+    pub fn pulled(&self) -> Vec<Value> {
+        let is_pulled = |image: &str| self.draft.builds.iter().all(|build| build.repository != image);
+        let objects = self.draft.converted.objects.iter();
+        objects.filter(|it| containers::first(it)["image"].as_str().is_some_and(is_pulled)).cloned().collect()
+    }
+
+    pub async fn live(&self, remote: &Remote) -> Result<Live, RemoteError> {
+        existing::read_live(remote, &self.draft).await
+    }
+
+    /// As with Compose, a service that has an `image` too is built if that cannot be had. It then stays built.
+    /// `objects` are those of the manifests, and `shipped` the images of `--ship`.
+    pub async fn choose_builds(
+        &mut self,
+        cluster: &Cluster,
+        objects: &[Value],
+        shipped: &[Reference],
+    ) -> Result<(), ApplyError> {
+        let mut open = self.pulled();
+        open.retain(|workload| {
+            let container = containers::first(workload);
+            self.optional.iter().any(|it| container["name"] == it.container)
+                && !shipped.iter().any(|image| containers::names(container, image))
+        });
+        if open.is_empty() {
+            return Ok(());
+        }
+        let (live, mut undecided) = (self.live(&cluster.remote).await?.workloads, Vec::new());
+        for build in &self.optional {
+            let is_own = |it: &&Value| containers::first(it)["name"] == build.container;
+            let Some(workload) = open.iter().find(is_own) else { continue };
+            let running = live.iter().find(is_own).map(containers::first).and_then(containers::image);
+            if build.is_preferred || running.as_ref().is_some_and(Name::is_claimed_by) {
+                self.choices.builds.insert(build.service.clone());
+            } else if build.has_context {
+                undecided.push((&build.service, workload));
+            }
+        }
+        let workloads: Vec<Value> = undecided.iter().map(|&(_, workload)| workload.clone()).collect();
+        let lookup = Lookup { namespace: &self.draft.converted.namespace, objects, live: &live, pull: false };
+        for ((_, full), query, resolution) in lookup.resolve(&cluster.remote, &workloads).await? {
+            if let Resolution::Unavailable(why) = resolution
+                && has_docker().await
+            {
+                let note = format!("Note: {} is built, because the cluster cannot get it: {why}", query.image);
+                cluster.note(note.replace(char::is_control, " "));
+                let users = undecided.iter().filter(|(_, it)| tag(containers::first(it)).as_ref() == Some(&full));
+                self.choices.builds.extend(users.map(|&(service, _)| service.clone()));
+            }
+        }
+        self.draft = self.converted(&self.options, &Images::default())?;
+        Ok(())
+    }
+
+    pub async fn build(&mut self, push: bool) -> Result<(), ApplyError> {
+        if self.options.registry.is_some() {
+            self.options.images = build::for_registry(&self.draft.builds, &self.directory, push)?;
+            return Ok(());
+        }
+        for build in &self.draft.builds {
+            let id = build::for_shipping(build, &self.directory)?;
+            let repository = build.repository.rsplit('/').next().unwrap_or_default();
+            let local =
+                Local::inspect_as(&id, repository, format!("barque apply in the project {}", self.draft.project)).await;
+            let local = local.map_err(|source| ApplyError::Ship { image: build.service.clone(), source })?;
+            self.built.push(Local { service: Some(build.service.clone()), ..local });
         }
         Ok(())
     }
 
-    /// A dry run starts no Pod, so it knows only the images that were applied before.
-    async fn images(&self, remote: &Remote, dry_run: bool) -> Result<Images, ApplyError> {
-        let mut images = existing::read_images(remote, &self.draft).await?;
-        let inspections = images.inspections(&convert_with(&self.input, &self.directory, &self.options)?);
+    pub async fn ship(&mut self, shipper: &mut Shipper<'_>) -> Result<(), ApplyError> {
+        for (build, local) in self.draft.builds.iter().zip(&self.built) {
+            let name = shipper.ship(local, &self.draft.converted.namespace).await?;
+            self.options.images.insert(build.service.clone(), name);
+        }
+        Ok(())
+    }
+
+    /// Takes the images that were put into the workloads of [`Self::pulled`]. The conversion must know them, because
+    /// a Job's name follows from its image.
+    pub fn replace_images(&mut self, workloads: &[Value]) {
+        let changed = workloads.iter().filter(|it| !self.draft.converted.objects.contains(it)).map(containers::first);
+        self.choices.images = changed.map(|it| (it.text("name").to_owned(), it.text("image").to_owned())).collect();
+    }
+
+    /// Adds what the new images declare. A dry run starts no Pod, so it learns that only of the `shipped` ones.
+    pub async fn describe(
+        &self,
+        remote: &Remote,
+        mut images: Images,
+        shipped: &BTreeMap<String, Image>,
+        dry_run: bool,
+    ) -> Result<Images, ApplyError> {
+        let mut inspections = Vec::new();
+        for inspection in images.inspections(&self.converted(&self.options, &Images::default())?) {
+            match shipped.get(&inspection.image) {
+                Some(image) if dry_run || !inspection.needs_node => images.learn(&inspection, image.clone()),
+                _ => inspections.push(inspection),
+            }
+        }
         if dry_run && !inspections.is_empty() {
             errln!("Note: a dry run pulls no image, so it does not see the VOLUME and HEALTHCHECK of a new one.");
         } else if !inspections.is_empty() {
-            images::inspect(remote, &self.draft.converted.namespace, &inspections, &mut images).await?;
+            images::inspect(remote, self.namespace(), &inspections, &mut images).await?;
         }
         Ok(images)
     }
 
-    /// Converts it for a cluster, and prints the warnings that no earlier cluster had.
-    pub async fn convert_for(&mut self, remote: Option<&Remote>, dry_run: bool) -> Result<Conversion, ApplyError> {
-        let (mut options, mut images) = (self.options.clone(), Images::default());
-        if let Some(remote) = remote {
-            let (own, of_context) = (&self.draft.converted.namespace, remote.namespace());
-            if self.input.namespace.is_none() && of_context != "default" && of_context != own {
-                errln!(
-                    "Note: the project goes to the namespace {own}. For that of your kubeconfig, pass -n {of_context}."
-                );
-            }
-            images = self.images(remote, dry_run).await?;
-            let draft = convert_with_images(&self.input, &self.directory, &options, &images)?;
-            options.existing = existing::read(remote, &draft).await?;
+    /// Tells a user who may expect another namespace. It comes before anything that could be refused there.
+    pub fn note_namespace(&self, remote: &Remote) {
+        let (own, of_context) = (self.namespace(), remote.namespace());
+        if self.input.namespace.is_none() && of_context != "default" && of_context != own {
+            errln!("Note: the project goes to the namespace {own}. For that of your kubeconfig, pass -n {of_context}.");
         }
-        let mut conversion = convert_with_images(&self.input, &self.directory, &options, &images)?;
+    }
+
+    /// Converts it for a cluster, and prints the warnings that no earlier cluster had.
+    pub async fn convert_for(&mut self, remote: Option<&Remote>, images: &Images) -> Result<Conversion, ApplyError> {
+        let mut options = self.options.clone();
+        if let Some(remote) = remote {
+            options.existing = existing::read(remote, &self.converted(&self.options, images)?).await?;
+        }
+        let mut conversion = self.converted(&options, images)?;
         if let Some(remote) = remote.filter(|_| self.input.namespace.is_none())
             && existing::is_given(remote, &conversion.converted.namespace).await?
         {

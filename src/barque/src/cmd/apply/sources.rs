@@ -3,21 +3,22 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use barque_admin::remote::Remote;
 use barque_api::hooks::{accompanies, entries, is_hook};
 use barque_api::manifest::{self, RUN_FIRST};
 use barque_api::schema::Limits;
 use barque_api::yaml::decode_yaml_documents;
-use barque_compose::is_compose;
+use barque_compose::{Images, is_compose};
 use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
 
+use super::delivery::{Delivery, DeliveryArgs};
 use super::error::{ApplyError, unreadable};
 use super::project::{ComposeArgs, Project};
 use crate::cmd::current_project::{ComposeFiles, environment};
 use crate::cmd::files::{MAX_FILE_BYTES, files_in, label, read_text};
+use crate::cmd::release::cluster::Cluster;
 
 const MAX_NAME_CHARS: usize = 63;
 const TTL: &str = "ttlSecondsAfterFinished";
@@ -36,6 +37,8 @@ pub struct SourceArgs {
     namespace: Option<String>,
     #[command(flatten)]
     compose: ComposeArgs,
+    #[command(flatten)]
+    delivery: DeliveryArgs,
 }
 
 /// The objects to apply to one cluster.
@@ -127,13 +130,14 @@ impl Manifests {
 pub struct Sources {
     manifests: Manifests,
     project: Option<Project>,
+    delivery: Delivery,
 }
 
 impl Sources {
-    pub fn read(args: &SourceArgs) -> Result<Self, ApplyError> {
+    pub fn read(args: &SourceArgs, has_cluster: bool) -> Result<Self, ApplyError> {
         let (mut manifests, compose) = if args.filename.is_empty() { find_project(args) } else { read_files(args) }?;
         manifests = manifests.without_other_hooks();
-        let project = Project::convert(&args.compose, args.namespace.clone(), &compose)?;
+        let project = Project::convert(&args.compose, args.namespace.clone(), &compose, has_cluster)?;
         if manifests.objects.is_empty() && project.is_none() {
             return Err(ApplyError::Empty);
         }
@@ -165,19 +169,34 @@ impl Sources {
                 errln!("Warning: {path}: {TTL} is left out, because a Job that is gone would run again");
             }
         }
-        Ok(Self { manifests, project })
+        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery) })
     }
 
-    /// Builds the images of a Compose project.
-    pub fn build(&mut self, push: bool) -> Result<(), ApplyError> {
-        self.project.as_mut().map_or(Ok(()), |project| project.build(push))
+    /// Builds the images of a Compose project, and finds those of `--ship`.
+    pub async fn prepare(&mut self, clusters: &[Cluster], push: bool) -> Result<(), ApplyError> {
+        if let Some(project) = &self.project {
+            for cluster in clusters {
+                project.note_namespace(&cluster.remote);
+            }
+        }
+        self.delivery.prepare(clusters, &self.manifests.objects, self.project.as_mut(), push).await
     }
 
-    /// The objects for a cluster. Those of a Compose project depend on where its data is, and on its images.
-    pub async fn manifests(&mut self, remote: Option<&Remote>, dry_run: bool) -> Result<Manifests, ApplyError> {
-        let mut manifests = self.manifests.without_repeats(remote.map_or("", Remote::namespace));
-        if let Some(project) = &mut self.project {
-            let conversion = project.convert_for(remote, dry_run).await?;
+    /// The objects for a cluster, once their images are shipped and pinned. Those of a Compose project also depend on
+    /// where its data is.
+    pub async fn manifests(&mut self, cluster: Option<&Cluster>, dry_run: bool) -> Result<Manifests, ApplyError> {
+        let of_context = cluster.map_or("", |cluster| cluster.remote.namespace());
+        let mut manifests = self.manifests.without_repeats(of_context);
+        let of_project = self.project.as_ref().map(Project::namespace);
+        let namespace = manifests.namespace.as_deref().or(of_project).unwrap_or(of_context).to_owned();
+        let conversion = match (cluster, self.project.as_mut()) {
+            (Some(cluster), project) => {
+                self.delivery.deliver(cluster, &namespace, &mut manifests.objects, project, dry_run).await?
+            }
+            (None, Some(project)) => Some(project.convert_for(None, &Images::default()).await?),
+            (None, None) => None,
+        };
+        if let Some((project, conversion)) = self.project.as_ref().zip(conversion) {
             manifests.add(&project.origin, conversion.converted.objects);
             manifests.namespace.get_or_insert(conversion.converted.namespace);
             manifests.project = Some(conversion.project);

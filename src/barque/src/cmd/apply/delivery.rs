@@ -1,0 +1,177 @@
+//! The order in which an apply deals with images: choose and build once, then ship and pin for each cluster.
+
+use barque_api::validation::Fields as _;
+use barque_compose::Conversion;
+use barque_images::reference::Reference;
+use clap::Args;
+use serde_json::Value;
+
+use super::containers;
+use super::error::ApplyError;
+use super::existing::{self, Live};
+use super::pins::{self, Pins};
+use super::project::Project;
+use super::shipping::Shipper;
+use super::tags::{Lookup, tag};
+use crate::cmd::image::local::Local;
+use crate::cmd::image::ship::defaults;
+use crate::cmd::release::cluster::Cluster;
+
+/// Which images the workloads get.
+#[derive(Debug, Clone, Args)]
+pub struct DeliveryArgs {
+    /// Send this image of the local Docker to the cluster, and use it wherever the files name it.
+    #[arg(long, value_name = "IMAGE")]
+    ship: Vec<Reference>,
+    /// Pin each tag to its present digest [default: only for a Compose project that is pinned, or if the cluster's settings say so].
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    pin_images: Option<bool>,
+    /// Pin each tag to what its registry has now, even if the nodes have an image with that tag.
+    #[arg(long)]
+    pull: bool,
+}
+
+pub struct Delivery {
+    args: DeliveryArgs,
+    /// The images of `--ship`.
+    locals: Vec<Local>,
+    /// For each cluster, whether it pins Compose projects.
+    pins_by_default: Vec<bool>,
+}
+
+impl Delivery {
+    pub fn new(args: &DeliveryArgs) -> Self {
+        Self { args: args.clone(), locals: Vec::new(), pins_by_default: Vec::new() }
+    }
+
+    /// Makes the checks that need no image, and then builds. `objects` are those of the manifests.
+    pub async fn prepare(
+        &mut self,
+        clusters: &[Cluster],
+        objects: &[Value],
+        mut project: Option<&mut Project>,
+        push: bool,
+    ) -> Result<(), ApplyError> {
+        let args = &self.args;
+        let wants_pins = args.pin_images == Some(true) || args.pull;
+        let is_asked = wants_pins || !args.ship.is_empty();
+        if args.pull && !args.pin_images.unwrap_or(project.is_some()) {
+            return Err(ApplyError::PullWithoutPins);
+        }
+        if !is_asked && project.is_none() {
+            return Ok(());
+        }
+        let mut old = None;
+        for cluster in clusters {
+            let found = defaults(&cluster.remote).await?;
+            if found.is_none() {
+                old = Some(cluster.remote.server().to_owned());
+            }
+            self.pins_by_default.push(found.is_some_and(|it| it.pin_compose_projects));
+        }
+        if let Some(project) = project.as_deref_mut().filter(|_| old.is_none()) {
+            for cluster in clusters {
+                project.choose_builds(cluster, objects, &args.ship).await?;
+            }
+        }
+        let ships = !args.ship.is_empty() || project.as_deref().is_some_and(Project::ships);
+        match old {
+            Some(server) if ships => return Err(ApplyError::NoShipping { server }),
+            Some(server) if wants_pins => return Err(ApplyError::NoPins { server }),
+            None if clusters.is_empty() && (is_asked || ships) => return Err(ApplyError::NeedsCluster),
+            _ => {}
+        }
+        let services = project.as_deref().map(Project::pulled).unwrap_or_default();
+        for wanted in &args.ship {
+            let image = wanted.as_written().to_owned();
+            if !objects.iter().chain(&services).flat_map(containers::all).any(|it| containers::names(it, wanted)) {
+                return Err(ApplyError::Unnamed { image });
+            }
+            let local = Local::inspect(wanted, format!("barque apply --ship {image}")).await;
+            self.locals.push(local.map_err(|source| ApplyError::Ship { image, source })?);
+        }
+        match project {
+            Some(project) => project.build(push).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Ships and pins the images of the manifests' `objects` and of the project, and converts that.
+    pub async fn deliver(
+        &self,
+        cluster: &Cluster,
+        namespace: &str,
+        objects: &mut [Value],
+        project: Option<&mut Project>,
+        dry_run: bool,
+    ) -> Result<Option<Conversion>, ApplyError> {
+        let mut services = project.as_deref().map(Project::pulled).unwrap_or_default();
+        let mut shipper = Shipper::new(cluster, namespace, dry_run);
+        for (image, local) in self.args.ship.iter().zip(&self.locals) {
+            shipper.replace(image, local, objects.iter_mut().chain(&mut services)).await?;
+        }
+        let Some(project) = project else {
+            if self.args.pin_images == Some(true) {
+                self.pin(cluster, namespace, objects, &mut [], Vec::new()).await?;
+            }
+            return Ok(None);
+        };
+        project.ship(&mut shipper).await?;
+        let Live { images, workloads } = project.live(&cluster.remote).await?;
+        let by_default = self.pins_by_default.get(cluster.position.unwrap_or(0)) == Some(&true);
+        let is_pinned = self.args.pin_images.unwrap_or(by_default || pins::is_marked(&workloads));
+        if is_pinned {
+            self.pin(cluster, namespace, objects, &mut services, workloads).await?;
+        } else if self.args.pull {
+            return Err(ApplyError::PullWithoutPins);
+        } else {
+            warn_of_pulls(cluster, &services);
+        }
+        project.replace_images(&services);
+        let images = project.describe(&cluster.remote, images, &shipper.descriptions, dry_run).await?;
+        let mut conversion = project.convert_for(Some(&cluster.remote), &images).await?;
+        for object in &mut conversion.converted.objects {
+            // Without the cluster's setting, only the mark remembers the choice, so it is set even if no pin was found.
+            let image = containers::first(object)["image"].as_str();
+            if is_pinned && image.is_some_and(|image| image.contains('@') || !by_default) {
+                pins::mark(object);
+            }
+        }
+        Ok(Some(conversion))
+    }
+
+    /// Pins the workloads of Compose `services`, which run as `live`, and with the flag the manifests' too.
+    async fn pin(
+        &self,
+        cluster: &Cluster,
+        namespace: &str,
+        objects: &mut [Value],
+        services: &mut [Value],
+        mut live: Vec<Value>,
+    ) -> Result<(), ApplyError> {
+        let count = if self.args.pin_images == Some(true) { objects.len() } else { 0 };
+        let present = existing::read_workloads(&cluster.remote, namespace, &objects[..count]).await?;
+        live.extend_from_slice(&present);
+        let (written, workloads) = (objects.to_vec(), [&objects[..count], &*services].concat());
+        let lookup = Lookup { namespace, objects: &written, live: &live, pull: self.args.pull };
+        let pins = Pins::resolve(cluster, &lookup, &workloads).await?;
+        // A changed Job of a project gets a new name, so no live one is in its way.
+        for (object, live) in objects.iter_mut().zip(present).chain(services.iter_mut().map(|it| (it, Value::Null))) {
+            for warning in pins.apply(object, &live) {
+                cluster.note(format!("Warning: {warning}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn warn_of_pulls(cluster: &Cluster, services: &[Value]) {
+    for container in services.iter().map(containers::first) {
+        if container["imagePullPolicy"] == "Always" && tag(container).is_some() {
+            cluster.note(format!(
+                "Warning: services.{}.pull_policy: a new image under the same tag is only deployed with --pin-images",
+                container.text("name")
+            ));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Why an image was not shipped, listed or removed.
+
+use std::io;
+use std::path::PathBuf;
+
+use barque_admin::call::CallError;
+use barque_admin::remote::RemoteError;
+use barque_images::saved::SavedError;
+use barque_images::shipped::{Invalid, Name};
+use barque_process::run::RunError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error("this cluster cannot hold shipped images; upgrade all of its masters, or use a registry")]
+    TooOld,
+    #[error("`docker {step}` failed: {}", .error.message())]
+    Docker { step: &'static str, error: RunError },
+    #[error("`docker image inspect` printed an invalid description")]
+    Description(#[source] serde_json::Error),
+    #[error("cannot save the image to a temporary file in {} ($TMPDIR names another directory)", .directory.display())]
+    Save { directory: PathBuf, source: io::Error },
+    #[error("cannot read the saved image")]
+    Read(#[from] io::Error),
+    #[error("the image is for {image}, but the cluster's nodes are {nodes}; {remedy}")]
+    Platform { image: String, nodes: String, remedy: String },
+    #[error("the upload to {node} makes no progress")]
+    Stalled { node: String },
+    #[error("timed out while waiting for the cluster: {progress}")]
+    TimedOut { progress: String },
+    #[error("there is no shipped image {0}")]
+    NotFound(Name),
+    #[error(transparent)]
+    Saved(#[from] SavedError),
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+impl ImageError {
+    /// Whether to begin the upload again, perhaps on another node. A 404 means that its record is gone.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(
+            self,
+            Self::Stalled { .. }
+                | Self::Call(CallError::Http { .. } | CallError::Refused { code: 404 | 408 | 429 | 502..=504, .. })
+        )
+    }
+}
