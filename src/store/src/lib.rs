@@ -5,6 +5,7 @@
 //! The read side is [`view::View`], shared by everybody in the process: it is
 //! the watch cache, the informer cache and the database in one.
 
+mod aside;
 pub mod codec;
 mod decoded;
 mod followers;
@@ -24,7 +25,7 @@ pub mod txn;
 pub mod view;
 mod weight;
 
-pub use barque_process::blocking::in_place as aside;
+pub use aside::aside;
 pub use history::archive::{ArchiveEdit, Archived};
 pub use history::deltas::{Delta, DeltaEdit, DeltaError};
 pub use history::{BUDGETED_HISTORY, DELTA_HISTORY, FEATURES};
