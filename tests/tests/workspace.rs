@@ -84,10 +84,11 @@ const README_LINES: usize = 80;
 /// Duties that scenarios do not show: the first objects are there before they
 /// begin, there are neither extension API servers nor elections, and without
 /// sessions there are no nodes.
-/// Simulated nodes serve no load balancers, run no Traefik and hold no fencing leases.
+/// Simulated nodes serve no load balancers, run no Traefik and hold no fencing leases or images.
 /// There is no DNS server to update, no ACME server and no bucket. Releases are recorded by the HTTP server.
 const NOT_IN_SCENARIOS: &[&str] = &[
     "volume-backups",
+    "shipped-images",
     "acme",
     "bootstrap",
     "apiservice",

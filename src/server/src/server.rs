@@ -42,7 +42,7 @@ use barque_process::pidfile::PidFile;
 use barque_process::{parent, shutdown};
 use barque_raft::{MemberRole, RaftStore};
 use barque_runtime::{Client, run_duties};
-use barque_shipping::Shipping;
+use barque_shipping::{Copies, Shipping};
 use barque_store::Store;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
@@ -223,6 +223,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
+    let (copies, verifier) = (Copies::new(Arc::clone(&shipping), settings.extensions.images), Arc::clone(&reviewer));
+    let routes = copies.serve(routes, move |certificate, node| verifier.is_agent_of(certificate, node));
+    pipeline.check_rollbacks_with(barque_shipping::check_rollback);
     let collector = Collector::new(Role::Master, settings.extensions.document(&config));
     let routes = routes.add_service(support::service(&collector, &store));
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
@@ -361,6 +364,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams), operations.clone()).register(&mut router);
     volume_backups.register(&mut router);
     shipping.register(&mut router);
+    copies.register(&mut router);
     router.route(&timeline, TimelineService::report);
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);

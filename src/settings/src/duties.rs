@@ -70,6 +70,7 @@ pub const NAMES: &[&str] = &[
     "acme",
     "publish",
     "volume-backups",
+    "shipped-images",
     "sessions",
     "leader-events",
     "timeline",

@@ -92,6 +92,11 @@ tables! {
     /// The workloads whose controllers wait for an apply.
     APPLY_HOLDS: "applyholds.barque", Drop, Namespace, Value;
 
+    /// The files of each shipped image, and the nodes that hold them.
+    SHIPPED_IMAGES: "shippedimages.barque", Keep, Namespace, Value;
+    /// When an image was last added, so that two uploads cannot both take a namespace's remaining space.
+    IMAGES_ADDED: "imagesadded.barque", Keep, Cluster, Value;
+
     /// The responses to open HTTP-01 challenges, whose orders the next leader resumes.
     ACME_CHALLENGES: "acmechallenges.barque", Keep, Namespace, Value;
     /// The DNS names that Barque has published, and so must remove.

@@ -1,0 +1,143 @@
+//! What the leader does about an image, given what the nodes have just said. No I/O.
+//!
+//! A node that has said nothing keeps its place in a record, but never justifies a removal.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_images::shipped::Name;
+use barque_store::Snapshot;
+
+use crate::agents::{Held, Listing};
+use crate::needs::Needs;
+use crate::nodes::{self, Node, Nodes};
+use crate::records::{self, IMAGES, Image};
+
+/// A reboot causes no copy.
+const UNREADY_GRACE: Duration = Duration::from_mins(2);
+/// Files that were used more recently may be part of a transfer.
+const MIN_IDLE: Duration = Duration::from_mins(10);
+const KEEP_SINCE_SHIPPED: Duration = Duration::from_hours(24);
+/// Bridges a workload that is deleted and created again.
+const KEEP_SINCE_NEEDED: Duration = Duration::from_mins(10);
+const KEEP_INCOMPLETE: Duration = Duration::from_hours(1);
+
+pub struct Facts<'a> {
+    pub snapshot: &'a Snapshot,
+    pub now: Timestamp,
+    pub nodes: Nodes,
+    /// Of all namespaces that occur in the records or the listings.
+    pub needs: Needs,
+    /// Of the nodes that have responded in this pass.
+    pub listings: BTreeMap<String, Listing>,
+    /// For how long this leader has seen each node not ready, and each image unneeded.
+    pub unready: BTreeMap<String, Duration>,
+    pub unneeded: BTreeMap<Name, Duration>,
+}
+
+pub struct Step {
+    /// The record as it should be; `None` deletes it.
+    pub record: Option<Image>,
+    /// The nodes that lose their files, once that is written.
+    pub remove: BTreeSet<String>,
+}
+
+impl Facts<'_> {
+    /// The nodes that have said that they have the image, or a part of it.
+    pub fn held(&self, name: &Name) -> BTreeMap<&str, Held> {
+        self.listings.iter().filter_map(|(node, listing)| Some((node.as_str(), *listing.get(name)?))).collect()
+    }
+
+    pub fn step(&self, image: &Image) -> Step {
+        let (mut next, held) = (self.corrected(image), self.held(image.name()));
+        let everywhere = || held.keys().map(|node| (*node).to_owned()).collect::<BTreeSet<_>>();
+        if image.is_orphan(self.snapshot) {
+            // The record stays, hidden, until the last node has given the files up.
+            return Step { record: (!next.nodes().is_empty()).then_some(next), remove: everywhere() };
+        }
+        if self.is_expired(&next, &held) {
+            return Step { record: None, remove: everywhere() };
+        }
+        next.namespace_uid = records::namespace_uid(self.snapshot, image.name().namespace());
+        let remove = if image.is_uploaded { self.surplus(image, &held) } else { BTreeSet::new() };
+        for node in &remove {
+            next.forget(node);
+        }
+        next.short_since = self.shortage(&next).map(|_| image.short_since.unwrap_or(self.now.as_second()));
+        Step { record: Some(next), remove }
+    }
+
+    fn corrected(&self, image: &Image) -> Image {
+        let mut next = image.clone();
+        for node in image.nodes().iter().filter(|node| !self.nodes.contains_key(*node)) {
+            next.forget(node);
+        }
+        for (node, listing) in self.listings.iter().filter(|(node, _)| self.nodes.contains_key(*node)) {
+            match listing.get(image.name()) {
+                None => next.forget(node),
+                Some(held) if held.is_whole && image.is_uploaded => next.add_holder(node),
+                Some(_) => {
+                    if next.holders.remove(node) {
+                        next.targets.insert(node.clone());
+                    }
+                }
+            }
+        }
+        next
+    }
+
+    fn is_expired(&self, image: &Image, held: &BTreeMap<&str, Held>) -> bool {
+        let (age, unneeded) = (image.age(self.now), self.unneeded.get(image.name()).copied());
+        if image.is_uploaded {
+            return unneeded >= Some(KEEP_SINCE_NEEDED) && age.or(unneeded) >= Some(KEEP_SINCE_SHIPPED);
+        }
+        let is_silent = |node: &String| self.nodes[node].is_usable() && !self.listings.contains_key(node);
+        // Pods may be running from files that a restored cluster has no complete record of.
+        let is_in_use = self.needs.contains_key(image.name()) && held.values().any(|it| it.is_whole);
+        let is_active = image.nodes().iter().any(is_silent) || held.values().any(|it| it.idle < KEEP_INCOMPLETE);
+        age.is_none_or(|age| age >= KEEP_INCOMPLETE) && !is_in_use && !is_active
+    }
+
+    /// The idle copies beyond two confirmed ones, which are in two zones if the cluster has two.
+    fn surplus(&self, image: &Image, held: &BTreeMap<&str, Held>) -> BTreeSet<String> {
+        let runs = |node: &str| self.needs.get(image.name()).is_some_and(|need| need.nodes.contains(node));
+        let whole = held.iter().filter(|(_, it)| it.is_whole).filter_map(|(node, _)| self.nodes.get(*node));
+        let mut fit: Vec<&Node> = whole.filter(|node| node.is_ready && node.is_schedulable).collect();
+        fit.sort_by_key(|node| (node.zone.is_empty(), !runs(&node.name), node.has_disk_pressure));
+        let Some((&first, others)) = fit.split_first() else { return BTreeSet::new() };
+        let second = others.iter().find(|node| nodes::adds_zone(&[first], node)).or(others.first());
+        let Some(&second) = second else { return BTreeSet::new() };
+        if self.nodes.values().any(|node| node.is_real() && nodes::adds_zone(&[first, second], node)) {
+            return BTreeSet::new();
+        }
+        let idle = held.iter().filter(|(_, it)| it.idle >= MIN_IDLE).map(|(node, _)| (*node).to_owned());
+        idle.filter(|node| !runs(node) && *node != first.name && *node != second.name).collect()
+    }
+
+    /// The holders that can be counted on, if they are too few: there is none, or a node could improve on them.
+    pub fn shortage(&self, image: &Image) -> Option<Vec<&Node>> {
+        if !image.is_uploaded || image.is_orphan(self.snapshot) {
+            return None;
+        }
+        let mut holders: Vec<&Node> = image.holders.iter().filter_map(|node| self.nodes.get(node)).collect();
+        holders.retain(|node| node.is_schedulable && self.unready.get(&node.name).is_none_or(|it| *it < UNREADY_GRACE));
+        let helps = |node: &Node| node.is_usable() && node.is_schedulable && nodes::improves(&holders, node);
+        let is_short = holders.is_empty() || self.nodes.values().any(helps);
+        is_short.then_some(holders)
+    }
+
+    /// The idle images that have no record and that nothing names, with their nodes.
+    pub fn strays(&self) -> BTreeMap<Name, BTreeSet<String>> {
+        let mut strays: BTreeMap<Name, BTreeSet<String>> = BTreeMap::new();
+        for (node, listing) in &self.listings {
+            for (name, held) in listing {
+                let has_record = IMAGES.record(self.snapshot, &records::key(name)).is_some();
+                if held.idle >= MIN_IDLE && !has_record && !self.needs.contains_key(name) {
+                    strays.entry(name.clone()).or_default().insert(node.clone());
+                }
+            }
+        }
+        strays
+    }
+}
