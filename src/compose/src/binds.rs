@@ -5,6 +5,8 @@ use std::path::Path;
 use crate::project::Project;
 use crate::{Files, build, dockerfile, paths};
 
+/// Lets the mount of a whole build context be left out. An application may create its database there only later.
+pub const WAIVER: &str = "source-mounts";
 /// Directories and extensions of what applications store beside their sources.
 const DATA: [&str; 8] = ["data", "files", "instance", "media", "storage", "uploads", "var", "wp-content"];
 const DATA_EXTENSIONS: [&str; 5] = ["db", "duckdb", "rdb", "sqlite", "sqlite3"];
@@ -42,4 +44,9 @@ pub fn is_configuration(files: &dyn Files, path: &str, target: &str, targets: &[
     target.starts_with("/etc/")
         && !targets.iter().any(|other| *other != target && Path::new(other).starts_with(target))
         && files.list(Path::new(path)).is_ok_and(|names| !names.is_empty() && names.iter().all(is_file))
+}
+
+/// Whether a path is a service's whole build context.
+pub fn is_context(project: &Project<'_>, name: &str, path: &str) -> bool {
+    build::context(&project.root.get("services").get(name)) == paths::join(paths::ROOT, path)
 }

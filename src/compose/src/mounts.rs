@@ -61,6 +61,14 @@ fn adapt(project: &Project<'_>, service: &str, mount: &mut Mount<'_>, targets: &
         return true;
     }
     if binds::is_built_source(project, service, path, target, targets) {
+        if binds::is_context(project, service, path) && !project.options.waived.iter().any(|it| it == binds::WAIVER) {
+            mount.item.refuse(format!(
+                "the files in {path} are not copied, so the volume would be empty; add :ro to copy them. \
+                 If the service keeps no data in {target}, pass --waive {} instead, to use the image's files",
+                binds::WAIVER
+            ));
+            return true;
+        }
         mount.item.skip(format!(
             "the image has {path} at {target}, so apply again after changing it. \
              What the service writes there is lost at each restart; give data a volume of its own"

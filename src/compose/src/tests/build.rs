@@ -71,7 +71,8 @@ fn what_would_build_or_publish_something_else_is_an_error() {
 fn chosen(text: &str, files: &[(&str, &str)], claims: &[Value], choices: &Choices) -> Result<Conversion, Error> {
     let sources = vec![("compose.yaml".to_owned(), text.to_owned())];
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
-    let options = Options { existing: Existing::of(claims, &[], &[]), ..Options::default() };
+    let waived = text.ends_with("# waived").then(|| "source-mounts".to_owned()).into_iter().collect();
+    let options = Options { existing: Existing::of(claims, &[], &[]), waived, ..Options::default() };
     convert_with_choices(&input, &Memory(files), &options, &Images::default(), choices)
 }
 
@@ -103,7 +104,7 @@ fn a_new_pin_makes_a_new_job() {
 fn sources_and_configuration_need_no_claim_but_data_is_refused() {
     let choices = Choices { ships: true, adapts_bind_mounts: true, ..Choices::default() };
     let volume = |mount: &str, file: &str, claims: &[Value]| {
-        let text = format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}");
+        let text = format!("services: {{web: {{build: app, volumes: ['{mount}']}}}} # waived");
         let files = [("./app/Dockerfile", "FROM a\nCOPY . /code"), (file, "x")];
         chosen(&text, &files, claims, &choices).map(|it| it.converted.template()["spec"]["volumes"][0].clone())
     };
@@ -121,4 +122,14 @@ fn sources_and_configuration_need_no_claim_but_data_is_refused() {
     ] {
         assert!(volume(mount, file, &[]).unwrap_err().message.contains("are not copied"), "{mount} {file}");
     }
+}
+
+#[test]
+fn the_mount_of_a_whole_context_is_left_out_only_on_request() {
+    let choices = Choices { ships: true, adapts_bind_mounts: true, ..Choices::default() };
+    let files = [("./app/Dockerfile", "FROM a\nCOPY . /code"), ("./app/src/main.py", "x")];
+    let convert =
+        |mount: &str| chosen(&format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}"), &files, &[], &choices);
+    assert!(convert("./app:/code").unwrap_err().message.contains("--waive source-mounts"));
+    assert!(convert("./app/src:/code/src").is_ok());
 }
