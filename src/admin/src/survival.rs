@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// How the one warning begins that is only a note, and says nothing about clients.
+pub const NEEDS_REGISTRY: &str = "a failover needs the registry for these images";
+
 /// What would become of everything.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

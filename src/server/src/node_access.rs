@@ -37,7 +37,8 @@ impl Reviewer {
         self.authenticator.get_or_init(|| authenticator);
     }
 
-    fn is_agent_of(&self, certificate: &[u8], node: &str) -> bool {
+    /// Whether a certificate (DER) is that of the node's agent, and not revoked.
+    pub(crate) fn is_agent_of(&self, certificate: &[u8], node: &str) -> bool {
         let snapshot = self.pipeline.store().view().snapshot();
         barque_sessions::Identity::from_certificate(certificate).is_some_and(|agent| agent.may_open(node))
             && Credential::from_der(certificate).is_some_and(|agent| agent.check(&snapshot).is_ok())

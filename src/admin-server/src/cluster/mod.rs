@@ -22,6 +22,7 @@ mod revoke;
 mod status;
 mod survive;
 mod survive_failover;
+mod survive_images;
 mod survive_resources;
 mod token;
 

@@ -17,11 +17,13 @@ use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
 use barque_scheduler::{ClusterState, PlanOptions, plan};
+use barque_shipping::Inventory;
 use barque_store::{Event, EventKind, Snapshot, Store};
 use serde_json::Value;
 
 use super::ClusterPaths;
 use super::survive_failover::stateful_pods;
+use super::survive_images::{ImageNotes, check_stateful_pods, confine};
 use super::survive_resources::{Loss, VirtualIps};
 
 /// Who keeps Pods alive.
@@ -83,18 +85,20 @@ pub(crate) fn report(
     leader: Option<&str>,
     profiles: &Arc<Profiles>,
     virtual_ips: &VirtualIps,
+    images: &Inventory,
 ) -> SurvivalReport {
     let members = &survey.fit_members();
     let (nodes, pods) = (nodes(snapshot), pods(snapshot));
     let mut zones: BTreeSet<&str> = members.iter().map(|m| m.member.zone.as_str()).collect();
     zones.extend(nodes.iter().filter_map(NodeInfo::zone));
     zones.remove("");
+    let mut image_notes = ImageNotes::default();
     let zones: Vec<ZoneReport> = zones
         .into_iter()
         .map(|zone| {
             let lost: BTreeSet<&str> = nodes.iter().filter(|n| n.zone() == Some(zone)).map(|n| &*n.name).collect();
             let quorum = quorum(survey, zone, leader);
-            let workloads = workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles));
+            let workloads = workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles), images, &mut image_notes);
             let (has_quorum, pods) = (quorum.survives, lost_pods(&pods, &lost, &workloads));
             let resources =
                 Loss { snapshot, virtual_ips, zone, members, has_quorum, nodes: &nodes, lost: &lost, pods }.resources();
@@ -117,8 +121,8 @@ pub(crate) fn report(
         members.iter().filter(|m| m.member.zone.is_empty()).map(|m| m.member.name.clone()).collect();
     let nodes_without_zone = nodes.iter().filter(|node| node.zone().is_none_or(str::is_empty)).count();
     // They count as left above, but may be lost with any zone.
-    let all_known = members_without_zone.is_empty() && nodes_without_zone == 0;
-    let mut warnings = Vec::new();
+    let all_known = members_without_zone.is_empty() && nodes_without_zone == 0 && image_notes.unknown.is_empty();
+    let mut warnings = image_notes.warnings();
     if zones.iter().flat_map(|zone| &zone.resources).any(|it| it.kind == "Service" && it.fate == Fate::Reduced) {
         warnings.push(
             "node addresses do not move: give LoadBalancer Services virtual IPs (loadBalancers.pools), \
@@ -179,6 +183,9 @@ struct Count {
     lost: usize,
     replaced: usize,
     why: String,
+    /// Why only some nodes could start its Pods, and why that cannot be told.
+    image_limit: Option<String>,
+    image_doubt: Option<String>,
 }
 
 fn workloads(
@@ -187,6 +194,8 @@ fn workloads(
     pods: &[PodOf],
     lost: &BTreeSet<&str>,
     profiles: Arc<Profiles>,
+    images: &Inventory,
+    image_notes: &mut ImageNotes,
 ) -> Vec<WorkloadReport> {
     let mut state = ClusterState::new(profiles);
     let others = ClusterState::RESOURCES.into_iter().filter(|resource| !matches!(*resource, "nodes" | "pods"));
@@ -213,7 +222,18 @@ fn workloads(
             "DaemonSet" | "Node" => {}
             _ => {
                 let uid = format!("instead of {}", pod.info.uid);
-                let fresh = PodInfo { uid: uid.clone(), node: None, nominated: None, gated: false, ..pod.info.clone() };
+                let mut fresh =
+                    PodInfo { uid: uid.clone(), node: None, nominated: None, gated: false, ..pod.info.clone() };
+                let prospect = images.prospect(&pod.info.name, lost);
+                image_notes.from_registry.extend(prospect.from_registry);
+                count.image_doubt = count.image_doubt.take().or(prospect.doubt);
+                if let Some((holders, why)) = prospect.only_on {
+                    if !confine(&mut fresh, nodes, &holders) {
+                        count.why = why;
+                        continue;
+                    }
+                    count.image_limit = Some(why);
+                }
                 state.set_pod(fresh);
                 if state.pending(&pod.info.name).is_some() {
                     replaces.insert(uid, &pod.workload);
@@ -236,6 +256,13 @@ fn workloads(
     for (pod, failure) in &plan.failures {
         if let Some(count) = replaces.get(&pod.uid).and_then(|workload| counts.get_mut(*workload)) {
             count.why = failure.message();
+            count.why.extend(count.image_limit.iter().map(|limit| format!(" ({limit})")));
+        }
+    }
+    for (workload, count) in counts.iter_mut().filter(|(_, count)| count.kept == 0 && count.replaced > 0) {
+        if let Some(doubt) = count.image_doubt.take() {
+            image_notes.unknown.insert(format!("{} {}/{}", workload.namespace, workload.kind, workload.name));
+            count.why = doubt;
         }
     }
     let concerned = counts.into_iter().filter(|(_, count)| count.lost > 0);
@@ -291,13 +318,16 @@ impl ClusterPaths {
         let leader = status.members.iter().find(|m| Some(m.member.id) == status.leader);
         let leader = leader.map(|m| m.member.name.clone());
         let snapshot = self.store.view().snapshot();
-        let (survey, profiles) = (self.store.survey().await, Arc::clone(&self.profiles));
+        let images = Inventory::take(&self.nodes, &snapshot, self.settings.extensions.images.copies());
+        let (survey, images) = tokio::join!(self.store.survey(), images);
+        let (images, profiles) = (images?, Arc::clone(&self.profiles));
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
         let leadership = *self.store.leadership().borrow();
         let (epoch, has_fence_command) = (Epoch::of(leadership.term.0).0, !self.config.fencing.command.is_empty());
         let report = move || {
-            let stateful_pods = stateful_pods(&snapshot, epoch, has_fence_command);
-            let zones = report(&snapshot, &survey, leader.as_deref(), &profiles, &virtual_ips);
+            let mut stateful_pods = stateful_pods(&snapshot, epoch, has_fence_command);
+            check_stateful_pods(&mut stateful_pods, &images);
+            let zones = report(&snapshot, &survey, leader.as_deref(), &profiles, &virtual_ips, &images);
             (SurvivalReport { stateful_pods, ..zones }, barque_teams::review::review(&snapshot))
         };
         let report = tokio::task::spawn_blocking(report).await;

@@ -19,7 +19,7 @@ fn survey(members: &[MemberStatus]) -> Survey {
 }
 
 fn report(snapshot: &Snapshot, members: &[MemberStatus], leader: Option<&str>) -> SurvivalReport {
-    super::report(snapshot, &survey(members), leader, &Arc::default(), &VirtualIps::default())
+    super::report(snapshot, &survey(members), leader, &Arc::default(), &VirtualIps::default(), &Inventory::default())
 }
 
 fn member(name: &str, zone: &str, role: MemberRole) -> MemberStatus {
@@ -205,6 +205,13 @@ async fn the_configured_profiles_decide() {
     assert_eq!(zone(&usual, "a").workloads[0].why, "another scheduler would have to place it");
     let packing = Profile { name: "packing".into(), ..Profile::default() };
     let profiles = Arc::new(Profiles::new(vec![Profile::default(), packing]));
-    let configured = super::report(&snapshot, &survey(&three_zones()), None, &profiles, &VirtualIps::default());
+    let configured = super::report(
+        &snapshot,
+        &survey(&three_zones()),
+        None,
+        &profiles,
+        &VirtualIps::default(),
+        &Inventory::default(),
+    );
     assert_eq!(fates(zone(&configured, "a")), [("StatefulSet/db".to_owned(), Fate::Interrupted)]);
 }

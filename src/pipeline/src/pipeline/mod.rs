@@ -51,7 +51,7 @@ use std::time::Duration;
 use barque_api::world::World;
 use barque_api::{Object, Registry, StatusError};
 use barque_runtime::forecast::Forecaster;
-use barque_store::Store;
+use barque_store::{Snapshot, Store};
 use barque_teams::Reserved;
 use barque_teams::rights::Right;
 
@@ -111,6 +111,7 @@ pub struct Pipeline {
     quorum: Arc<QuorumMonitor>,
     forecaster: OnceLock<Arc<dyn Forecaster>>,
     strict_releases: OnceLock<bool>,
+    rollback_check: OnceLock<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
     measurements: OnceLock<Arc<dyn Measurements>>,
     reservations: Arc<Reservations>,
     /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
@@ -160,10 +161,16 @@ impl Pipeline {
             quorum: Arc::default(),
             forecaster: OnceLock::new(),
             strict_releases: OnceLock::new(),
+            rollback_check: OnceLock::new(),
             measurements: OnceLock::new(),
             reservations,
             front: OnceLock::new(),
         }
+    }
+
+    /// Lets `check` refuse a release's rollback, given each restored object and the live one. Only the first call counts.
+    pub fn check_rollbacks_with(&self, check: fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>) {
+        self.rollback_check.get_or_init(|| check);
     }
 
     /// Says which names and ports are the cluster's own. Only the first call counts.

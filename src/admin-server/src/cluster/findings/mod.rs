@@ -143,6 +143,9 @@ impl ClusterPaths {
         // Last, because workloads join the findings of their causes.
         barque_process::blocking::in_place(|| {
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));
+            if let Err(error) = barque_shipping::add_findings(health, &snapshot, self.world.now()) {
+                health.findings.push(undecodable(Area::Workloads, &error));
+            }
             workloads::add(health, &snapshot, self.world.now(), workloads::Addons::of(&self.config));
         });
     }

@@ -15,7 +15,7 @@ use barque_admin::routes::{
     TransferLeader,
 };
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
-use barque_admin::survival::{Fate, SurvivalReport, WorkloadReport, ZoneReport};
+use barque_admin::survival::{Fate, NEEDS_REGISTRY, SurvivalReport, WorkloadReport, ZoneReport};
 use barque_api::world::World;
 use barque_process::errln;
 use clap::Subcommand;
@@ -466,7 +466,7 @@ fn survival_text(report: &SurvivalReport) -> String {
     for warning in &report.warnings {
         let _ = writeln!(out, "! {warning}");
     }
-    if report.survives && report.warnings.is_empty() {
+    if report.survives && report.warnings.iter().all(|warning| warning.starts_with(NEEDS_REGISTRY)) {
         out.push_str("The cluster survives the loss of any one zone.\n");
     } else if report.survives {
         out.push_str("The cluster survives the loss of any one zone, but not all of its clients would reach it.\n");

@@ -114,6 +114,9 @@ impl Pipeline {
             *kept = Some(why.to_owned());
             return Ok(Plan::default());
         }
+        if let Some(check) = self.rollback_check.get() {
+            check(snapshot, &restored, live.as_deref())?;
+        }
         let (Some(record), Some(live)) = (record, live) else {
             self.authorize_target(context, "create", &target, "")?;
             return self.checked(self.plan_create(context, &target, snapshot, notes, restored, Ownership::Settled)?);

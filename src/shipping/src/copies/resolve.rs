@@ -1,0 +1,210 @@
+//! The routes with which `barque apply` pins a tag.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use barque_admin::images::{ImageDefaults, Resolution, TagQuery, TagSource};
+use barque_admin::routes::{GetImageDefaults, ResolveTag};
+use barque_api::StatusError;
+use barque_api::validation::Fields as _;
+use barque_apiserver::admission::{CLUSTER_DEFAULT, Labels, parse_labels};
+use barque_apiserver::{Consistency, User};
+use barque_images::Reference;
+use barque_images::keyring::PullSecret;
+use barque_images::shipped::Name;
+use barque_proto::v1::{RegistryLogin, ResolveImageRequest};
+use barque_store::{Snapshot, aside};
+use futures::future::{join, join_all};
+use tokio::time::{Instant, timeout_at};
+use tonic::Code;
+
+use super::pin::{self, Choice, Seen};
+use super::{Copies, acquire};
+use crate::agents::{Agent, NodeError};
+use crate::nodes::{self, Nodes};
+use crate::placement::few;
+use crate::{pods, rights, search};
+
+/// Less than the API's timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+/// More than a node waits for the registry.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(17);
+/// Nodes differ in their credentials and their routes.
+const MAX_RESOLVERS: usize = 3;
+const MAX_LOGINS: usize = 32;
+const NODE_SELECTOR: &str = "scheduler.alpha.kubernetes.io/node-selector";
+
+/// One request.
+struct Lookup<'a> {
+    copies: &'a Copies,
+    snapshot: &'a Snapshot,
+    nodes: Nodes,
+    namespace: String,
+    image: Reference,
+    logins: Vec<PullSecret>,
+    deadline: Instant,
+}
+
+fn parse(image: &str) -> Result<Reference, StatusError> {
+    image.parse::<Reference>().map_err(|error| StatusError::bad_request(format!("image {image:?}: {error}")))
+}
+
+fn secret_names(snapshot: &Snapshot, namespace: &str, query: &TagQuery) -> Vec<String> {
+    let account = if query.service_account.is_empty() { "default" } else { query.service_account.as_str() };
+    match snapshot.find("serviceaccounts", namespace, account).filter(|_| query.pull_secrets.is_empty()) {
+        Some(account) => pods::secret_names(account.object().list("imagePullSecrets")),
+        None => query.pull_secrets.clone(),
+    }
+}
+
+impl Copies {
+    pub(super) async fn image_defaults(&self, _: &User, _: GetImageDefaults) -> Result<ImageDefaults, StatusError> {
+        let mut defaults = ImageDefaults::default();
+        defaults.pin_compose_projects = self.config.pins();
+        Ok(defaults)
+    }
+
+    pub(super) async fn resolve_tag(&self, user: &User, request: ResolveTag) -> Result<Resolution, StatusError> {
+        let (ResolveTag { namespace, body: query, .. }, deadline) = (request, Instant::now() + REQUEST_TIMEOUT);
+        if namespace.is_empty() {
+            return Err(StatusError::bad_request("the namespace is missing"));
+        }
+        rights::may_ship(&self.master.pipeline, user, &namespace).await?;
+        let snapshot = self.master.pipeline.snapshot(Consistency::Linearizable).await?;
+        let nodes = aside(|| nodes::all(&snapshot));
+        if nodes::are_simulated(&nodes) {
+            return Ok(Resolution::Simulated);
+        }
+        let image = parse(&query.image)?;
+        if image.has_digest() || image.is_id() || Name::is_claimed_by(&image) {
+            return Err(StatusError::bad_request(format!("{} already names one image", query.image)));
+        }
+        let names = secret_names(&snapshot, &namespace, &query);
+        let mut logins = aside(|| pods::logins(&snapshot, &namespace, &names, &query.new_secrets, &image));
+        logins.truncate(MAX_LOGINS);
+        let lookup = Lookup { copies: self, snapshot: &snapshot, nodes, namespace, image, logins, deadline };
+        let resolution = lookup.resolve(&query).await?;
+        // A node's word goes into a Pod template.
+        if let Resolution::Digest(digest) = &resolution {
+            parse(&format!("{}@{digest}", query.image)).map_err(|error| StatusError::internal(error.message))?;
+        }
+        Ok(resolution)
+    }
+}
+
+impl Lookup<'_> {
+    async fn resolve(&self, query: &TagQuery) -> Result<Resolution, StatusError> {
+        if query.source == TagSource::Always {
+            return self.ask_registry().await;
+        }
+        let (pinned, never_pulls) = (query.pinned.as_deref(), query.source == TagSource::Never);
+        let seen = self.ask_nodes(pinned).await?;
+        let silent = few(seen.silent.iter().map(String::as_str));
+        let resolution = match seen.choose(pinned) {
+            Choice::Digest(digest) => match pin::obstacle(&self.nodes, self.copies.config.copies()) {
+                Some(why) if seen.is_local(digest) => {
+                    Resolution::Unpinnable(format!("no registry is known to have it, and {why}"))
+                }
+                _ if never_pulls && pinned != Some(digest) && seen.tagged.iter().any(|it| it.digest != digest) => {
+                    let why = "the nodes have different images under this tag, and its pull policy forbids a copy";
+                    Resolution::Unpinnable(why.to_owned())
+                }
+                _ => Resolution::Digest(digest.to_owned()),
+            },
+            Choice::Unknown => Resolution::Unknown(format!(
+                "the tag's image may be older than the pinned one, which only {silent} could tell"
+            )),
+            Choice::Absent if never_pulls => Resolution::Unavailable("its pull policy forbids a pull".to_owned()),
+            Choice::Absent => self.ask_registry().await?,
+        };
+        Ok(match resolution {
+            Resolution::Unavailable(why) if !silent.is_empty() => {
+                Resolution::Unavailable(format!("{why}; {silent} may have the image, but could not be asked"))
+            }
+            resolution => resolution,
+        })
+    }
+
+    async fn ask_nodes(&self, pinned: Option<&str>) -> Result<Seen, StatusError> {
+        let pinned = pinned.map(|digest| parse(&format!("{}@{digest}", self.image.repository()))).transpose()?;
+        let _permit = acquire(&self.copies.user_searches).await?;
+        let asked = aside(|| search::candidates(self.snapshot, &self.nodes, &self.namespace, &self.image));
+        let (mut tag_calls, mut pin_calls) = (Vec::new(), Vec::new());
+        for node in &asked {
+            tag_calls.push(search::ask(&self.copies.master, node.clone(), &self.image));
+            if let Some(pinned) = &pinned {
+                pin_calls.push(search::ask(&self.copies.master, node.clone(), pinned));
+            }
+        }
+        let (of_tag, of_pin) = join(join_all(tag_calls), join_all(pin_calls)).await;
+        let unasked = self.nodes.values().filter(|node| node.is_real() && !asked.contains(&node.name));
+        let mut seen = Seen { silent: unasked.map(|node| node.name.clone()).collect(), ..Seen::default() };
+        for (responses, copies) in [(of_tag, &mut seen.tagged), (of_pin, &mut seen.pinned)] {
+            for (node, response) in responses {
+                if let Ok(copy) = response {
+                    copies.extend(copy.filter(|copy| copy.allows(&self.logins, true)));
+                } else {
+                    seen.silent.insert(node);
+                }
+            }
+        }
+        Ok(seen)
+    }
+
+    fn node_selector(&self) -> Result<Labels, StatusError> {
+        let namespace = self.snapshot.find("namespaces", "", &self.namespace);
+        let configured = &self.copies.master.pipeline.options().admission.node_selectors;
+        match namespace.and_then(|it| it.object().annotation(NODE_SELECTOR)) {
+            Some(text) => parse_labels(text).map_err(StatusError::internal),
+            None => Ok(configured.get(CLUSTER_DEFAULT).cloned().unwrap_or_default()),
+        }
+    }
+
+    /// They get the namespace's logins and use their own, so each must be one that its Pods may run on.
+    fn resolvers(&self) -> Result<Vec<String>, StatusError> {
+        let (selector, active) = (self.node_selector()?, pods::active(self.snapshot, Some(self.namespace.as_str())));
+        let used: BTreeSet<&str> = active.iter().map(|(_, pod)| pod.node_name.as_str()).collect();
+        let is_selected = |name: &str| {
+            self.snapshot.find("nodes", "", name).is_some_and(|node| {
+                selector.iter().all(|(key, value)| node.object_once().label(key) == Some(value.as_str()))
+            })
+        };
+        let mut usable: Vec<_> = self.nodes.values().filter(|node| node.is_usable()).collect();
+        usable.sort_by_key(|node| (!used.contains(node.name.as_str()), !node.is_schedulable));
+        let selected = usable.into_iter().filter(|node| is_selected(&node.name));
+        Ok(selected.take(MAX_RESOLVERS).map(|node| node.name.clone()).collect())
+    }
+
+    async fn ask_registry(&self) -> Result<Resolution, StatusError> {
+        let mut refusal = None;
+        let mut failure = "no ready node that the namespace may use can resolve tags".to_owned();
+        for node in aside(|| self.resolvers())? {
+            match timeout_at(self.deadline, self.ask_through(&node)).await {
+                Ok(Ok(digest)) => return Ok(Resolution::Digest(digest)),
+                Ok(Err(error)) if matches!(error.code, Code::FailedPrecondition | Code::DeadlineExceeded) => {
+                    refusal = refusal.or(Some(error.message));
+                }
+                Ok(Err(error)) => failure = error.to_string(),
+                Err(_) => {
+                    failure = format!("node {node}: the request timed out");
+                    break;
+                }
+            }
+        }
+        Ok(refusal.map_or(Resolution::Unknown(failure), Resolution::Unavailable))
+    }
+
+    async fn ask_through(&self, node: &str) -> Result<String, NodeError> {
+        let mut request = ResolveImageRequest::default();
+        request.image = self.image.to_string();
+        for PullSecret { credentials, .. } in self.logins.clone() {
+            let mut login = RegistryLogin::default();
+            (login.username, login.password) = (credentials.username, credentials.password);
+            login.identity_token = credentials.identity_token;
+            request.logins.push(login);
+        }
+        // A new connection shows sooner than a pooled one that the node has just died.
+        let agent = Agent::connect(&self.copies.master.streams, node).await?;
+        Ok(agent.within(RESOLVE_TIMEOUT, agent.cached_images().resolve(request)).await?.into_inner().digest)
+    }
+}
