@@ -280,6 +280,13 @@ impl Hosts {
         .await
     }
 
+    /// Copies an image between the engines of two hosts. Unlike a second build, that keeps its id.
+    pub async fn copy_image(&self, image: &str, from: &str, to: &str) {
+        let archive = self.disk(to).join("image.tar");
+        self.sh(from, &format!("docker save -o '{}' {image}", archive.display())).await.ok();
+        self.sh(to, &format!("docker load -i '{}'", archive.display())).await.ok();
+    }
+
     /// Runs a host's `barque` there, with `KUBECONFIG` set.
     pub async fn barque(&self, host: &str, arguments: &[&str]) -> Output {
         self.run(host, &self.program(host), arguments).await

@@ -42,6 +42,8 @@ async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
     follow(&site, "Check a machine").await;
     site.sh("h3", "grep override_rc /etc/needrestart/conf.d/barque-install.conf").await.ok();
     only_choices_are_written(&site).await;
+    // From the archive: once a Pod needs it, another node would supply a copy.
+    site.until("h2", "docker image inspect app:1.4").await;
     start_pods(&site).await;
     repeating_is_harmless(&site).await;
     a_blocked_tunnel_is_found(&site).await;

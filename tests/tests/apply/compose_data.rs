@@ -63,9 +63,8 @@ async fn data_stays_with_its_service() {
     step("make an image in which the user app owns /data");
     let prepare = "echo app:x:1234:1234::/:/bin/sh >>/etc/passwd; mkdir /data; echo x >/data/seed; chown -R 1234 /data";
     let build = format!("docker run --name seed --network none {} sh -ec '{prepare}'", docker::IMAGE);
-    for host in ["h1", "h2"] {
-        hosts.sh(host, &format!("{build}; docker commit seed {IMAGE}")).await.ok();
-    }
+    hosts.sh("h1", &format!("{build}; docker commit seed {IMAGE}")).await.ok();
+    hosts.copy_image(IMAGE, "h1", "h2").await;
 
     step("run the previous release's objects on h2");
     let directory = hosts.bed().shared_dir().join("shop");

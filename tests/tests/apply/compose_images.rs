@@ -76,9 +76,8 @@ async fn an_images_volume_and_a_services_address_outlive_their_pods() {
     };
     let changes = "-c 'VOLUME /data' -c 'HEALTHCHECK --interval=1s CMD test -e /tmp/up'";
     let make = format!("docker create --name base {} sh; docker commit {changes} base {IMAGE}:1", docker::IMAGE);
-    for host in ["h1", "h2"] {
-        hosts.sh(host, &format!("{make}; docker tag {IMAGE}:1 {IMAGE}:2; docker rm base")).await.ok();
-    }
+    hosts.sh("h1", &format!("{make}; docker tag {IMAGE}:1 {IMAGE}:2; docker rm base")).await.ok();
+    hosts.copy_image(IMAGE, "h1", "h2").await;
 
     step("a service of the previous release keeps its VOLUME through a crash");
     hosts.sh("h1", "kubectl cordon h1").await.ok();

@@ -1,6 +1,9 @@
 //! Pulls from a real registry with TLS and passwords, private images, and archives.
 
+mod copies;
 mod registry;
+mod shipping;
+mod workstation;
 
 use barque_tests::hosts::Daemon;
 use barque_tests::{process, tools};
@@ -11,6 +14,16 @@ use super::*;
 const NODE_CONFIG: &str = "/var/lib/barque-agent/config.json";
 const ARCHIVES: &str = "/var/lib/barque-agent/images";
 
+/// Docker's `config.json`.
+fn logins(server: &str, password: &str) -> String {
+    json!({"auths": {server: {"username": "user", "password": password}}}).to_string()
+}
+
+fn pull_secret(name: &str, server: &str, password: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name},
+        "type": "kubernetes.io/dockerconfigjson", "stringData": {".dockerconfigjson": logins(server, password)}})
+}
+
 struct Site {
     node: Node,
     registry: Registry,
@@ -18,10 +31,7 @@ struct Site {
 
 impl Site {
     async fn secret(&self, name: &str, server: &str, password: &str) {
-        let config = json!({"auths": {server: {"username": "user", "password": password}}}).to_string();
-        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name},
-            "type": "kubernetes.io/dockerconfigjson", "stringData": {".dockerconfigjson": config}});
-        self.node.create(&secret).await;
+        self.node.create(&pull_secret(name, server, password)).await;
     }
 
     async fn create(&self, name: &str, image: &str, policy: &str, secrets: &[&str]) {

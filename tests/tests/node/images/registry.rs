@@ -4,7 +4,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use barque_tests::{docker, eventually, tools};
+use barque_tests::{docker, eventually, process, tools};
+use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,6 +25,7 @@ pub struct Registry {
     /// Not on loopback, where Docker would not verify the certificate.
     pub address: String,
     pub proxy: String,
+    pid: u32,
     stalled: Arc<AtomicUsize>,
 }
 
@@ -32,8 +34,8 @@ impl Registry {
     pub async fn start(node: &Node, repositories: &[&str]) -> Self {
         let (host, ip) = (node.hosts.bed().host(HOST).unwrap(), node.hosts.ipv4(HOST));
         let (address, proxy) = (format!("{ip}:5000"), format!("{ip}:5001"));
-        let write = |path: &str, text: &str| {
-            let path = host.path(path);
+        let write = |name: &str, path: &str, text: &str| {
+            let path = node.hosts.bed().host(name).unwrap().path(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         };
@@ -41,15 +43,18 @@ impl Registry {
         let config = json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": "/run/registry/data"}},
             "auth": {"htpasswd": {"realm": "test", "path": "/run/registry/htpasswd"}},
             "http": {"addr": address, "tls": {"certificate": "/run/registry/crt", "key": "/run/registry/key"}}});
-        write("/run/registry/config.yml", &config.to_string());
-        write("/run/registry/htpasswd", HTPASSWD);
-        write("/run/registry/crt", &identity.cert.pem());
-        write("/run/registry/key", &identity.signing_key.serialize_pem());
+        write(HOST, "/run/registry/config.yml", &config.to_string());
+        write(HOST, "/run/registry/htpasswd", HTPASSWD);
+        write(HOST, "/run/registry/crt", &identity.cert.pem());
+        write(HOST, "/run/registry/key", &identity.signing_key.serialize_pem());
         for server in [&address, &proxy] {
-            write(&format!("/etc/docker/certs.d/{server}/ca.crt"), &identity.cert.pem());
+            for name in node.hosts.bed().names() {
+                write(name, &format!("/etc/docker/certs.d/{server}/ca.crt"), &identity.cert.pem());
+            }
         }
         let log = node.hosts.bed().dir().join("registry.log");
-        host.spawn(Command::new(tools::REGISTRY.path()).args(["serve", "/run/registry/config.yml"]), &log).unwrap();
+        let mut command = Command::new(tools::REGISTRY.path());
+        let pid = host.spawn(command.args(["serve", "/run/registry/config.yml"]), &log).unwrap();
         node.until(&format!(
             "echo '{PASSWORD}' | docker --config /run/registry login -u user --password-stdin {address}"
         ))
@@ -75,7 +80,13 @@ push noise.tar noise"#,
         listener.set_nonblocking(true).unwrap();
         let stalled = Arc::default();
         tokio::spawn(serve_proxy(TcpListener::from_std(listener).unwrap(), address.clone(), Arc::clone(&stalled)));
-        Self { address, proxy, stalled }
+        Self { address, proxy, pid, stalled }
+    }
+
+    pub async fn stop(self) {
+        let pid = self.pid;
+        assert!(process::signal(pid, Signal::SIGKILL));
+        eventually("the registry ends", || async { if process::alive(pid) { Err(pid) } else { Ok(()) } }).await;
     }
 
     pub fn image(&self, repository: &str) -> String {
