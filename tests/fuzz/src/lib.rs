@@ -12,7 +12,7 @@ mod objects;
 mod stored;
 mod targets;
 
-use targets::{api, cel, compose, http, peers, store};
+use targets::{api, cel, compose, http, images, peers, store};
 
 /// A target: its name, which is that of its corpus, and what it does.
 pub type Target = (&'static str, fn(&[u8]));
@@ -43,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     ("protobuf", http::protobuf),
     ("protobuf_kinds", objects::protobuf_kinds),
     ("quantity", api::quantity),
+    ("saved_image", images::saved),
     ("schedule", api::schedule),
     ("sealed_backup", store::sealed_backup),
     ("selector", api::selector),
