@@ -1,5 +1,7 @@
 //! The pure parts, by data. A node's zone is the first letter of its name.
 
+mod format_tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use barque_tests::kubeconfig::Access;
 use barque_tests::{Client, Cluster, workspace_root};
+use http::Method;
 use serde_json::Value;
 
 use super::credentials::{Credential, grpc_admits, read};
@@ -12,12 +13,14 @@ use super::{NODE, bind};
 enum Call {
     Get(&'static str),
     Post(&'static str, &'static str),
+    /// A method and a path, for an image that nobody has shipped.
+    Image(&'static str, &'static str),
     ClusterPort(&'static str, &'static [u8]),
     AgentPort(&'static str),
     Kubelet(&'static str),
 }
 
-use Call::{AgentPort, ClusterPort, Get, Kubelet, Post};
+use Call::{AgentPort, ClusterPort, Get, Image, Kubelet, Post};
 
 // Membership commands that change nothing, because there is no member 99. The bytes are
 // the protobuf tag and length, the format version, a timeout, the variant and its fields.
@@ -30,6 +33,11 @@ const OWN_LEASE: &[u8] = b"\n\x05sim-0\x28\x00";
 const FOREIGN_LEASE: &[u8] = b"\n\x05sim-1\x28\x00";
 const SHORTEN_LEASE: &[u8] = b"\n\x05sim-0\x18\x09\x28\x01";
 const END_LEASE: &[u8] = b"\n\x05sim-0\x18\x0a";
+const IMAGE: &str = "shipped.barque.internal/default/none:000000000000000000000000";
+/// It can be decoded, and so is authorized, but has no platform.
+const NEW_IMAGE: &str = r#"{"sourceId": "", "command": "", "contents": {
+    "name": "shipped.barque.internal/default/none:000000000000000000000000", "platform": "", "layers": [],
+    "config": {"digest": "0000000000000000000000000000000000000000000000000000000000000000", "size": 1}}}"#;
 
 /// The calls behind rows of the table.
 type Rows = &'static [(&'static str, &'static [Call])];
@@ -86,6 +94,18 @@ const ROWS: Rows = &[
             Post("/barque/v1/volumes/none/cleanup", "?"),
         ],
     ),
+    (
+        "list, ship, delete and resolve images",
+        &[
+            Get("/barque/v1/images"),
+            Get("/barque/v1/images?namespace=default"),
+            Post("/barque/v1/images", NEW_IMAGE),
+            Image("PUT", "/barque/v1/images/chunks"),
+            Image("POST", "/barque/v1/images/commit"),
+            Image("DELETE", "/barque/v1/images"),
+            Post("/barque/v1/images/resolve?namespace=default", "{}"),
+        ],
+    ),
     ("upgrade the cluster", &[Post("/barque/v1/upgrade/masters/none/status", "")]),
     ("upgrade a member", &[ClusterPort("Upgrades/Call", &[])]),
     (
@@ -114,6 +134,23 @@ const ROWS: Rows = &[
     ("renew or change its own fencing lease", &[ClusterPort("Sessions/RenewLease", OWN_LEASE)]),
     ("renew or change another node's fencing lease", &[ClusterPort("Sessions/RenewLease", FOREIGN_LEASE)]),
     ("review access to its own node", &[ClusterPort("NodeAccess/Review", b"\n\x05sim-0")]),
+    // The node's name (field 1), and the image (2). A master checks the caller, then the image's name, then the Pods.
+    (
+        "request images for its own node",
+        &[ClusterPort("ImageSupply/Deliver", b"\n\x05sim-0"), ClusterPort("ImageSupply/Fetch", b"\n\x05sim-0")],
+    ),
+    (
+        "request an image for another node, or one that none of its Pods names",
+        &[
+            ClusterPort("ImageSupply/Deliver", b"\n\x05sim-1"),
+            ClusterPort("ImageSupply/Fetch", b"\n\x05sim-1"),
+            ClusterPort(
+                "ImageSupply/Deliver",
+                b"\n\x05sim-0\x12\x3dshipped.barque.internal/default/none:000000000000000000000000",
+            ),
+            ClusterPort("ImageSupply/Fetch", b"\n\x05sim-0\x12\x04none"),
+        ],
+    ),
     ("kubelet endpoints", &[Kubelet("/healthz")]),
     ("renew its own certificate", &[ClusterPort("Sessions/Renew", &[])]),
     (
@@ -122,7 +159,7 @@ const ROWS: Rows = &[
     ),
 ];
 
-/// Simulated nodes do not serve these. The empty messages name no volume.
+/// Simulated nodes do not serve these. The empty messages name no volume or image.
 const DOCKER_ROWS: Rows = &[
     ("upgrade an agent", &[AgentPort("Upgrades/Call")]),
     (
@@ -136,6 +173,21 @@ const DOCKER_ROWS: Rows = &[
             AgentPort("AgentVolumes/RemoveSource"),
             AgentPort("AgentVolumes/DiscardCopy"),
         ],
+    ),
+    (
+        "list, write, read and delete shipped images",
+        &[
+            AgentPort("ShippedImages/List"),
+            AgentPort("ShippedImages/Prepare"),
+            AgentPort("ShippedImages/Write"),
+            AgentPort("ShippedImages/Commit"),
+            AgentPort("ShippedImages/Read"),
+            AgentPort("ShippedImages/Remove"),
+        ],
+    ),
+    (
+        "find, resolve and read cached images",
+        &[AgentPort("CachedImages/Find"), AgentPort("CachedImages/Resolve"), AgentPort("CachedImages/Save")],
     ),
 ];
 
@@ -162,7 +214,16 @@ impl Ports {
         let client = Client::at(access, &self.api);
         let response = match *call {
             Get(path) => client.get(path).await,
-            Post(path, body) => client.request(http::Method::POST, path).body("application/json", body).send().await,
+            Post(path, body) => client.request(Method::POST, path).body("application/json", body).send().await,
+            Image(method, path) => {
+                let path = format!("{path}?image={IMAGE}");
+                let response = client.request(method.parse::<Method>().unwrap(), &path).send().await.unwrap();
+                // The image is missing, not the route.
+                if response.status.as_u16() == 404 && response.json().to_string().contains("has not been shipped") {
+                    return true;
+                }
+                Ok(response)
+            }
             ClusterPort(method, message) => return grpc_admits(access, self.cluster, method, message).await,
             Kubelet(path) => Client::at(access, &format!("https://{}", self.agent)).get(path).await,
             AgentPort(method) => return grpc_admits(access, self.agent, method, &[]).await,

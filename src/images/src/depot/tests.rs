@@ -1,5 +1,7 @@
 //! The depot on a real directory.
 
+mod format_tests;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
