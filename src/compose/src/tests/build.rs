@@ -128,8 +128,9 @@ fn sources_and_configuration_need_no_claim_but_data_is_refused() {
 fn the_mount_of_a_whole_context_is_left_out_only_on_request() {
     let choices = Choices { ships: true, adapts_bind_mounts: true, ..Choices::default() };
     let files = [("./app/Dockerfile", "FROM a\nCOPY . /code"), ("./app/src/main.py", "x")];
-    let convert =
-        |mount: &str| chosen(&format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}"), &files, &[], &choices);
+    let convert = |mount: &str| {
+        chosen(&format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}"), &files, &[], &choices)
+    };
     assert!(convert("./app:/code").unwrap_err().message.contains("--waive source-mounts"));
     assert!(convert("./app/src:/code/src").is_ok());
 }

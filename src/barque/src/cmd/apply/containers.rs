@@ -1,7 +1,7 @@
 //! The containers of any kind of workload, and their images. Pure.
 
 use barque_api::validation::Fields as _;
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use serde_json::{Value, json};
 
 const LISTS: [&str; 2] = ["containers", "initContainers"];

@@ -2,7 +2,7 @@
 
 use barque_api::validation::Fields as _;
 use barque_compose::Conversion;
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use clap::Args;
 use serde_json::Value;
 

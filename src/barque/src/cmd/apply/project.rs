@@ -11,7 +11,7 @@ use barque_api::validation::Fields as _;
 use barque_compose::{
     Choices, Conversion, Images, Input, OptionalBuild, Options, Warning, convert_with_choices, optional_builds,
 };
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use barque_images::shipped::Name;
 use barque_process::errln;
 use clap::Args;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use barque_api::compose::Image;
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use serde_json::Value;
 
 use super::containers;

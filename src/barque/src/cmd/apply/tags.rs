@@ -8,7 +8,7 @@ use barque_admin::remote::Remote;
 use barque_admin::routes::ResolveTag;
 use barque_api::names::image_tag;
 use barque_api::validation::Fields as _;
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use barque_images::shipped::Name;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::Value;

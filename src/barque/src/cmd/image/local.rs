@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use barque_api::compose::Image;
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use barque_images::saved::Saved;
 use barque_process::run::Run;
 use serde::Deserialize;

@@ -9,7 +9,7 @@ pub mod ship;
 use barque_admin::images::{ImageList, ShippedImage};
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::{DeleteImage, ListImages};
-use barque_images::reference::Reference;
+use barque_images::Reference;
 use barque_images::shipped::Name;
 use barque_process::outln;
 use clap::{Args, Subcommand};
