@@ -10,7 +10,7 @@ use barque_admin::images::Replication;
 use barque_admin::volume_backups::size;
 use barque_api::{Reason, StatusError};
 use barque_images::shipped::Name;
-use barque_store::Store as _;
+use barque_store::{Store as _, aside};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -150,7 +150,9 @@ impl Shipping {
     async fn replicate(&self, image: &Image, node: &str, progress: &Progress) -> Outcome {
         let snapshot = self.store.view().snapshot();
         let nodes = nodes::all(&snapshot);
-        let ranked = placement::ranked(&nodes, &records::list(&snapshot, image.name().namespace())?, image.contents());
+        let namespace = image.name().namespace();
+        let preferred = aside(|| self.preferred_nodes(&snapshot, namespace));
+        let ranked = placement::ranked(&nodes, &preferred, &records::list(&snapshot, namespace)?, image.contents());
         drop(snapshot);
         let gone = || StatusError::new(Reason::ServiceUnavailable, format!("node {node} was deleted"));
         let mut holders = vec![nodes.get(node).ok_or_else(gone)?];

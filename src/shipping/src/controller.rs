@@ -65,6 +65,7 @@ struct Memory {
     /// Since when.
     unready: BTreeMap<String, Instant>,
     unneeded: BTreeMap<Name, Instant>,
+    stray: BTreeMap<Name, Instant>,
     /// They end with the term.
     copies: JoinSet<Result<(), StatusError>>,
     copying: HashMap<task::Id, (Name, String)>,
@@ -199,7 +200,10 @@ impl Controller<'_> {
             kept.extend(record);
         }
         aside(|| self.start_copies(&facts, kept));
-        removals.extend(facts.strays().into_iter().map(|(name, nodes)| remove_files(master, name, nodes, None)));
+        let ages = durations(&mut self.memory.stray, facts.strays().into_iter());
+        removals.extend(
+            facts.expired_strays(&ages).into_iter().map(|(name, nodes)| remove_files(master, name, nodes, None)),
+        );
         let _ = timeout(REMOVAL_TIMEOUT, stream::iter(removals).buffer_unordered(PARALLEL_REMOVALS).count()).await;
         Ok(())
     }
@@ -242,7 +246,8 @@ impl Controller<'_> {
             {
                 continue;
             }
-            let mut ranked = placement::ranked(&facts.nodes, &images, image.contents());
+            let preferred = self.master.preferred_nodes(facts.snapshot, name.namespace());
+            let mut ranked = placement::ranked(&facts.nodes, &preferred, &images, image.contents());
             ranked
                 .retain(|node| node.is_schedulable && !memory.failed.contains_key(&(name.clone(), node.name.clone())));
             let Some(target) = placement::targets(&ranked, &holders).first().copied() else { continue };

@@ -36,6 +36,10 @@ pub struct Inventory {
     pods: BTreeMap<ObjectName, (String, Vec<(Use, Vec<PullSecret>)>)>,
     /// The recorded holders of shipped images.
     holders: BTreeMap<String, BTreeSet<String>>,
+    /// The platforms of shipped images.
+    platforms: BTreeMap<String, String>,
+    /// The nodes and images for which a Pod's status has a repository digest.
+    pulled: BTreeSet<(String, String)>,
     responses: Responses,
 }
 
@@ -54,11 +58,20 @@ pub struct Prospect {
     pub from_registry: Vec<String>,
 }
 
+impl Prospect {
+    fn restrict(&mut self, mut nodes: BTreeSet<String>, why: String) {
+        nodes.retain(|it| self.only_on.as_ref().is_none_or(|(others, _)| others.contains(it)));
+        self.only_on = Some((nodes, why));
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     Cluster,
     Registry,
     OnlyOn(BTreeSet<String>),
+    /// It is not lost, but only these nodes could get it.
+    OnlyFor(BTreeSet<String>),
     /// These nodes have not said.
     Unknown(String),
 }
@@ -91,9 +104,13 @@ impl Inventory {
                 (it, logins)
             });
             inventory.pods.insert(name.clone(), (pod.node_name.clone(), images.collect()));
+            let pulled = pods::started(&object).into_iter().filter(|it| it.is_pullable);
+            inventory.pulled.extend(pulled.map(|it| (it.node, it.image)));
         }
-        let shipped = records::list(snapshot, "")?.into_iter().filter(|image| image.is_uploaded);
-        inventory.holders = shipped.map(|image| (image.name().to_string(), image.holders)).collect();
+        for image in records::list(snapshot, "")?.into_iter().filter(|image| image.is_uploaded) {
+            inventory.platforms.insert(image.name().to_string(), image.contents().platform.clone());
+            inventory.holders.insert(image.name().to_string(), image.holders);
+        }
         Ok(inventory)
     }
 
@@ -144,10 +161,12 @@ impl Inventory {
                     let why = format!("its image {image} would be lost");
                     return Prospect { only_on: Some((nodes, why)), ..Prospect::default() };
                 }
-                Source::OnlyOn(mut nodes) => {
+                Source::OnlyOn(nodes) => {
                     let why = format!("its image {image} would be only on {}", few(nodes.iter().map(String::as_str)));
-                    nodes.retain(|it| prospect.only_on.as_ref().is_none_or(|(others, _)| others.contains(it)));
-                    prospect.only_on = Some((nodes, why));
+                    prospect.restrict(nodes, why);
+                }
+                Source::OnlyFor(nodes) => {
+                    prospect.restrict(nodes, format!("its image {image} needs an upgraded node of its platform"));
                 }
             }
         }
@@ -169,25 +188,38 @@ impl Inventory {
         let left: BTreeSet<String> =
             copies.keys().filter(|it| !lost.contains(**it)).map(|it| (*it).to_owned()).collect();
         let may_pull = !is_shipped && used.policy != PullPolicy::Never;
-        if !left.is_empty() && (is_shipped || (may_pull && self.copies_images)) {
-            return Source::Cluster;
-        }
         // A Pod whose image no node has is still pulling it, or will.
         let is_local = !copies.is_empty() && copies.values().all(|it| it.is_local);
-        if may_pull && copies.is_empty() && !responses.contains_key(own) {
-            return Source::Unknown(own.to_owned());
+        if !left.is_empty() && (is_shipped || (may_pull && self.copies_images)) {
+            return if is_shipped || is_local { self.reach(&used.image, &left, lost) } else { Source::Cluster };
         }
-        if may_pull && !is_local {
-            return if left.is_empty() { Source::Registry } else { Source::Cluster };
+        if may_pull && copies.is_empty() && !responses.contains_key(own) {
+            let was_pulled = self.pulled.contains(&(own.to_owned(), used.image.to_string()));
+            return if was_pulled { Source::Registry } else { Source::Unknown(own.to_owned()) };
         }
         let mut others = self.suppliers(&used.image);
         others.retain(|node| !lost.contains(node.name.as_str()) && !left.contains(&node.name));
+        if may_pull && !is_local {
+            return if !left.is_empty() && others.is_empty() { Source::Cluster } else { Source::Registry };
+        }
         let silent = few(others.iter().map(|node| node.name.as_str()).filter(|node| !responses.contains_key(*node)));
         match (left.is_empty(), others.is_empty(), silent.is_empty()) {
             (false, true, _) => Source::Cluster,
             (true, _, false) => Source::Unknown(silent),
             _ => Source::OnlyOn(left),
         }
+    }
+
+    /// Where an image that no registry has can be copied to from the nodes in `left`.
+    fn reach(&self, image: &Reference, left: &BTreeSet<String>, lost: &BTreeSet<&str>) -> Source {
+        let platforms: BTreeSet<&String> = match self.platforms.get(&image.to_string()) {
+            Some(platform) => BTreeSet::from([platform]),
+            None => left.iter().filter_map(|node| self.nodes.get(node)).map(|node| &node.platform).collect(),
+        };
+        let survivors = self.nodes.values().filter(|node| node.is_ready && !lost.contains(node.name.as_str()));
+        let (fit, unfit): (Vec<&Node>, Vec<&Node>) =
+            survivors.partition(|node| node.is_usable() && platforms.contains(&node.platform));
+        if unfit.is_empty() { Source::Cluster } else { Source::OnlyFor(fit.iter().map(|it| it.name.clone()).collect()) }
     }
 }
 
@@ -214,12 +246,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::nodes::Runtime;
 
     fn set(nodes: &str) -> BTreeSet<String> {
         nodes.chars().map(String::from).collect()
     }
 
     /// The Pod's node `a` is lost. Each of `a`, `b` and `c` has a local copy, a registry's, none, or is silent.
+    /// `o` is an old agent whose Pod has a repository digest, and `x` has no copy and another platform.
     #[test]
     fn an_image_survives_only_where_a_node_or_a_registry_is_known_to_have_it() {
         use PullPolicy::{Always, IfNotPresent, Never};
@@ -232,6 +266,11 @@ mod tests {
             ("web", IfNotPresent, true, "r-?", Source::Registry),
             ("web", IfNotPresent, false, "ll-", Source::OnlyOn(set("b"))),
             ("web", IfNotPresent, false, "lll", Source::Cluster),
+            ("web", IfNotPresent, false, "rr-", Source::Registry),
+            ("web", IfNotPresent, false, "rrr", Source::Cluster),
+            ("web", IfNotPresent, false, "ooo", Source::Registry),
+            ("web", IfNotPresent, true, "llx", Source::OnlyFor(set("b"))),
+            (shipped.as_str(), Always, false, "llo", Source::OnlyFor(set("b"))),
             ("web", Never, true, "rr-", Source::OnlyOn(set("b"))),
             ("web", Always, true, "rrr", Source::Registry),
             (shipped.as_str(), Always, false, "ll?", Source::Cluster),
@@ -242,12 +281,17 @@ mod tests {
             let holders = BTreeMap::from([(shipped.clone(), set("ab"))]);
             let mut inventory = Inventory { copies_images, holders, ..Inventory::default() };
             for (name, said) in set("abc").into_iter().zip(said.chars()) {
-                inventory.nodes.insert(name.clone(), Node { name: name.clone(), is_ready: true, ..Node::default() });
+                let runtime = if said == 'o' { Runtime::TooOld } else { Runtime::Docker };
+                let platform = if said == 'x' { "linux/arm64" } else { "linux/amd64" }.to_owned();
+                let node = Node { name: name.clone(), platform, runtime, is_ready: true, ..Node::default() };
+                inventory.nodes.insert(name.clone(), node);
                 let mut copy = json!(Cached::default());
                 copy["is_local"] = json!(said == 'l');
                 copy["access"]["public"] = json!(true);
-                if said != '?' {
-                    let copy = (said != '-').then(|| serde_json::from_value::<Cached>(copy).unwrap());
+                if said == 'o' {
+                    inventory.pulled.insert((name, used.image.to_string()));
+                } else if said != '?' {
+                    let copy = matches!(said, 'l' | 'r').then(|| serde_json::from_value::<Cached>(copy).unwrap());
                     inventory.responses.entry(used.image.to_string()).or_default().insert(name, copy);
                 }
             }

@@ -18,6 +18,7 @@ mod records;
 mod rights;
 mod routes;
 mod search;
+mod selector;
 mod slots;
 #[cfg(test)]
 mod tests;

@@ -35,6 +35,8 @@ pub struct Node {
     pub runtime: Runtime,
     pub is_ready: bool,
     pub is_schedulable: bool,
+    /// Whether a taint keeps new Pods away.
+    pub is_tainted: bool,
     pub has_disk_pressure: bool,
 }
 
@@ -47,6 +49,7 @@ impl Node {
             let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
             conditions.any(|condition| condition.type_ == kind && condition.status == "True")
         };
+        let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
         Self {
             name,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default(),
@@ -54,6 +57,7 @@ impl Node {
             runtime: info.map_or(Runtime::Unknown, |it| runtime(&it.container_runtime_version, &it.kubelet_version)),
             is_ready: has("Ready"),
             is_schedulable: node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true),
+            is_tainted: taints.iter().any(|taint| taint.effect != "PreferNoSchedule"),
             has_disk_pressure: has("DiskPressure"),
         }
     }

@@ -56,7 +56,12 @@ pub fn check_platform(nodes: &Nodes, contents: &Contents) -> Result<Vec<String>,
 
 /// The usable nodes, the best for this image first. `images` are the records, at least those of its namespace.
 /// Every master gets the same order.
-pub fn ranked<'a>(nodes: &'a Nodes, images: &[Image], contents: &Contents) -> Vec<&'a Node> {
+pub fn ranked<'a>(
+    nodes: &'a Nodes,
+    preferred: &BTreeSet<String>,
+    images: &[Image],
+    contents: &Contents,
+) -> Vec<&'a Node> {
     let (namespace, files) = (contents.name.namespace(), contents.files());
     let mut shared: BTreeMap<&str, BTreeMap<&Digest, u64>> = BTreeMap::new();
     for image in images.iter().filter(|image| image.name().namespace() == namespace) {
@@ -73,7 +78,9 @@ pub fn ranked<'a>(nodes: &'a Nodes, images: &[Image], contents: &Contents) -> Ve
         let bytes: u64 = shared.get(node.name.as_str()).map_or(0, |files| files.values().sum());
         // Spreads the namespaces over the nodes.
         let lot = BuildHasherDefault::<DefaultHasher>::default().hash_one((namespace, &node.name));
-        (!holds, !node.is_schedulable, node.has_disk_pressure, Reverse(bytes), node.platform != contents.platform, lot)
+        let drawbacks =
+            (!node.is_schedulable, !preferred.contains(&node.name), node.is_tainted, node.has_disk_pressure);
+        (!holds, drawbacks, Reverse(bytes), node.platform != contents.platform, lot)
     });
     ranked
 }

@@ -22,6 +22,8 @@ const KEEP_SINCE_SHIPPED: Duration = Duration::from_hours(24);
 /// Bridges a workload that is deleted and created again.
 const KEEP_SINCE_NEEDED: Duration = Duration::from_mins(10);
 const KEEP_INCOMPLETE: Duration = Duration::from_hours(1);
+/// A restored backup has no record of newer images, which the next apply may want.
+const KEEP_WHOLE_STRAY: Duration = Duration::from_hours(24);
 
 pub struct Facts<'a> {
     pub snapshot: &'a Snapshot,
@@ -127,13 +129,19 @@ impl Facts<'_> {
         is_short.then_some(holders)
     }
 
-    /// The idle images that have no record and that nothing names, with their nodes.
-    pub fn strays(&self) -> BTreeMap<Name, BTreeSet<String>> {
+    /// The images that have no record and that nothing names.
+    pub fn strays(&self) -> BTreeSet<Name> {
+        let unneeded = self.listings.values().flat_map(BTreeMap::keys).filter(|name| !self.needs.contains_key(*name));
+        unneeded.filter(|name| IMAGES.record(self.snapshot, &records::key(name)).is_none()).cloned().collect()
+    }
+
+    /// Which nodes lose them, given for how long this leader has seen each of [`Self::strays`].
+    pub fn expired_strays(&self, ages: &BTreeMap<Name, Duration>) -> BTreeMap<Name, BTreeSet<String>> {
         let mut strays: BTreeMap<Name, BTreeSet<String>> = BTreeMap::new();
         for (node, listing) in &self.listings {
             for (name, held) in listing {
-                let has_record = IMAGES.record(self.snapshot, &records::key(name)).is_some();
-                if held.idle >= MIN_IDLE && !has_record && !self.needs.contains_key(name) {
+                if held.idle >= MIN_IDLE && ages.get(name).is_some_and(|age| !held.is_whole || *age >= KEEP_WHOLE_STRAY)
+                {
                     strays.entry(name.clone()).or_default().insert(node.clone());
                 }
             }

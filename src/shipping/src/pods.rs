@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use barque_api::Object;
 use barque_api::k8s_openapi::ByteString;
 use barque_api::validation::Fields as _;
 use barque_images::keyring::{self, PullSecret};
@@ -45,6 +46,36 @@ pub fn images(spec: &Value) -> impl Iterator<Item = Use> {
 pub fn policies(spec: &Value, image: &Reference) -> Vec<PullPolicy> {
     let (all, name) = (images(spec).chain(of_containers(spec.list("ephemeralContainers"))), image.to_string());
     all.filter(|it| it.image.to_string() == name).map(|it| it.policy).collect()
+}
+
+/// What a container was started from.
+pub struct Started {
+    pub node: String,
+    /// As the spec names it, in full.
+    pub image: String,
+    /// A digest or an id, with `sha256:`.
+    pub digest: String,
+    /// Whether that is a digest in the image's repository.
+    pub is_pullable: bool,
+}
+
+/// From the `imageID`s in a Pod's status.
+pub fn started(pod: &Object) -> Vec<Started> {
+    let (spec, status) = (pod.at("spec"), pod.at("status"));
+    let of = |container: &Value| {
+        let mut statuses = status.list("containerStatuses").iter().chain(status.list("initContainerStatuses"));
+        let (_, id) = statuses.find(|it| it["name"] == container["name"])?.text("imageID").split_once("://")?;
+        let image = container.text("image").parse::<Reference>().ok()?;
+        Some(Started {
+            node: spec.text("nodeName").to_owned(),
+            image: image.to_string(),
+            digest: id.rsplit('@').next()?.to_owned(),
+            is_pullable: id
+                .parse::<Reference>()
+                .is_ok_and(|it| it.has_digest() && it.repository() == image.repository()),
+        })
+    };
+    spec.list("containers").iter().chain(spec.list("initContainers")).filter_map(of).collect()
 }
 
 /// The bound Pods that have not finished.
@@ -105,6 +136,19 @@ mod tests {
         });
         let expected = [PullPolicy::Always, PullPolicy::Never, PullPolicy::IfNotPresent];
         assert_eq!(policies(&spec, &"web:latest".parse().unwrap()), expected);
+    }
+
+    #[test]
+    fn only_a_digest_in_the_images_repository_can_be_pulled() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        for (prefix, expected) in
+            [("docker-pullable://web@", true), ("docker-pullable://db@", false), ("docker://", false)]
+        {
+            let spec = json!({"containers": [{"name": "c", "image": "web:1"}]});
+            let status = json!({"containerStatuses": [{"name": "c", "imageID": format!("{prefix}{digest}")}]});
+            let found = started(&Object::from_value(json!({"metadata": {}, "spec": spec, "status": status})).unwrap());
+            assert_eq!((&found[0].digest, found[0].is_pullable), (&digest, expected));
+        }
     }
 
     #[test]

@@ -45,6 +45,7 @@ fn cluster() -> Nodes {
         runtime: Runtime::Docker,
         is_ready: true,
         is_schedulable: true,
+        is_tainted: false,
         has_disk_pressure: false,
     };
     set("a1 a2 a3 b1").into_iter().map(|name| (name.clone(), node(name))).collect()
@@ -91,7 +92,7 @@ fn a_copy_is_made_after_the_grace_period_and_goes_to_another_zone() {
         facts.unready.insert("a1".to_owned(), Duration::from_mins(minutes));
         assert_eq!(facts.shortage(&image).is_some(), is_short);
     }
-    let ranked = placement::ranked(&facts.nodes, &[], image.contents());
+    let ranked = placement::ranked(&facts.nodes, &set(""), &[], image.contents());
     assert_eq!(placement::targets(&ranked, &[&facts.nodes["a1"]])[0].name, "b1");
 }
 
@@ -129,7 +130,7 @@ fn a_deleted_namespaces_image_is_hidden_until_its_last_copy_is_gone() {
 #[test]
 fn a_record_that_cannot_be_decoded_keeps_its_files() {
     let mut snapshot = Snapshot::default();
-    assert_eq!([9, 10].map(|idle| facts(&snapshot, "a1", "", idle).strays().len()), [0, 1]);
+    assert_eq!(facts(&snapshot, "a1", "", 10).strays().len(), 1);
     snapshot.stage(&Table::<u8>::new(registry::SHIPPED_IMAGES).put(&records::key(image(1, "").name()), &0));
     assert!(facts(&snapshot, "a1", "", 10).strays().is_empty());
 }
@@ -180,4 +181,27 @@ fn a_platform_is_refused_only_if_no_node_has_it() {
     assert!(refusal.contains("linux/arm64") && refusal.contains("--platform linux/amd64"), "{refusal}");
     nodes.get_mut("b1").unwrap().platform = "linux/arm64".into();
     assert_eq!(placement::check_platform(&nodes, &contents).unwrap().len(), 1);
+}
+
+#[test]
+fn a_whole_stray_stays_for_a_day() {
+    let (snapshot, name) = (Snapshot::default(), image(1, "").name().clone());
+    for (is_whole, idle, hours, is_kept) in
+        [(true, 10, 23, true), (true, 10, 24, false), (false, 10, 0, false), (false, 9, 24, true)]
+    {
+        let mut facts = facts(&snapshot, "a1", "", idle);
+        facts.listings.get_mut("a1").unwrap().get_mut(&name).unwrap().is_whole = is_whole;
+        let ages = BTreeMap::from([(name.clone(), Duration::from_hours(hours))]);
+        assert_eq!(facts.expired_strays(&ages).is_empty(), is_kept, "{is_whole} {idle} {hours}");
+    }
+}
+
+#[test]
+fn the_namespaces_nodes_come_first_and_then_those_without_taints() {
+    let mut nodes = cluster();
+    for name in ["a1", "a3"] {
+        nodes.get_mut(name).unwrap().is_tainted = true;
+    }
+    let ranked = placement::ranked(&nodes, &set("a3 b1"), &[], image(1, "").contents());
+    assert_eq!(ranked.iter().map(|node| node.name.as_str()).collect::<Vec<_>>(), ["b1", "a3", "a2", "a1"]);
 }

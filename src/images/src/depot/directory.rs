@@ -133,12 +133,17 @@ impl Directory {
         Ok(())
     }
 
-    /// Deletes the files that no index names, except those that are being written.
+    /// Deletes the files that no index names, except those that are being written. An index that cannot be decoded
+    /// may name any of them, so all stay until it is cleared or replaced.
     pub fn sweep(&self, mut spared: Vec<BlobFile>) -> io::Result<()> {
         let mut kept = BTreeSet::new();
         for name in self.images()? {
             kept.insert(self.index_path(&name));
-            spared.extend(self.index(&name)?.into_iter().flat_map(|index| self.files(&index.contents)));
+            match self.index(&name)? {
+                Some(index) => spared.extend(self.files(&index.contents)),
+                None if if_found(fs::metadata(self.index_path(&name)))?.is_some_and(|it| it.len() > 0) => return Ok(()),
+                None => {}
+            }
         }
         kept.extend(spared.into_iter().flat_map(|file| [file.partial(), file.path]));
         for name in entries(&self.path, fs::FileType::is_file)? {

@@ -175,3 +175,14 @@ async fn removal_spares_what_another_upload_counts_on() {
     }
     assert_eq!(fs::read_dir(&depot.0.root).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn an_index_that_cannot_be_decoded_keeps_its_files_until_it_is_cleared() {
+    let (_dir, depot) = new_depot();
+    let (name, directory) = (ship(&depot, &["base"]).await, Directory::new(&depot.0.root, "shop"));
+    for (index, is_kept) in [("{", true), ("", false)] {
+        fs::write(directory.index_path(&name), index).unwrap();
+        directory.sweep(Vec::new()).unwrap();
+        assert_eq!(stored(&depot, "base").path.exists(), is_kept);
+    }
+}

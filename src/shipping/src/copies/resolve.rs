@@ -7,7 +7,6 @@ use barque_admin::images::{ImageDefaults, Resolution, TagQuery, TagSource};
 use barque_admin::routes::{GetImageDefaults, ResolveTag};
 use barque_api::StatusError;
 use barque_api::validation::Fields as _;
-use barque_apiserver::admission::{CLUSTER_DEFAULT, Labels, parse_labels};
 use barque_apiserver::{Consistency, User};
 use barque_images::Reference;
 use barque_images::keyring::PullSecret;
@@ -29,10 +28,11 @@ use crate::{pods, rights, search};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// More than a node waits for the registry.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(17);
+/// For the registry, if there is a digest to fall back on.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Nodes differ in their credentials and their routes.
 const MAX_RESOLVERS: usize = 3;
 const MAX_LOGINS: usize = 32;
-const NODE_SELECTOR: &str = "scheduler.alpha.kubernetes.io/node-selector";
 
 /// One request.
 struct Lookup<'a> {
@@ -95,17 +95,30 @@ impl Copies {
 impl Lookup<'_> {
     async fn resolve(&self, query: &TagQuery) -> Result<Resolution, StatusError> {
         if query.source == TagSource::Always {
-            return self.ask_registry().await;
+            return self.ask_registry(&self.image, REQUEST_TIMEOUT).await;
         }
         let (pinned, never_pulls) = (query.pinned.as_deref(), query.source == TagSource::Never);
         let seen = self.ask_nodes(pinned).await?;
         let silent = few(seen.silent.iter().map(String::as_str));
+        let obstacle = pin::obstacle(&self.nodes, self.copies.config.copies());
         let resolution = match seen.choose(pinned) {
-            Choice::Digest(digest) => match pin::obstacle(&self.nodes, self.copies.config.copies()) {
-                Some(why) if seen.is_local(digest) => {
+            Choice::Pulled(digest) if !never_pulls => match self.ask_registry(&self.image, SHORT_TIMEOUT).await? {
+                found @ Resolution::Digest(_) => found,
+                _ => Resolution::Digest(digest.to_owned()),
+            },
+            Choice::Missing(pin) if !never_pulls => {
+                match self.ask_registry(&self.with_digest(pin)?, SHORT_TIMEOUT).await? {
+                    Resolution::Digest(_) => Resolution::Digest(pin.to_owned()),
+                    // Only a refusal gives the pin up. After a failure, the command keeps it and warns.
+                    Resolution::Unavailable(_) => self.ask_registry(&self.image, SHORT_TIMEOUT).await?,
+                    unknown => unknown,
+                }
+            }
+            Choice::Digest(digest) | Choice::Pulled(digest) => match obstacle {
+                Some(why) if seen.needs_copies(digest, pinned) => {
                     Resolution::Unpinnable(format!("no registry is known to have it, and {why}"))
                 }
-                _ if never_pulls && pinned != Some(digest) && seen.tagged.iter().any(|it| it.digest != digest) => {
+                _ if never_pulls && pinned != Some(digest) && seen.tagged.values().any(|it| it.digest != digest) => {
                     let why = "the nodes have different images under this tag, and its pull policy forbids a copy";
                     Resolution::Unpinnable(why.to_owned())
                 }
@@ -114,8 +127,8 @@ impl Lookup<'_> {
             Choice::Unknown => Resolution::Unknown(format!(
                 "the tag's image may be older than the pinned one, which only {silent} could tell"
             )),
-            Choice::Absent if never_pulls => Resolution::Unavailable("its pull policy forbids a pull".to_owned()),
-            Choice::Absent => self.ask_registry().await?,
+            Choice::Absent if !never_pulls => self.ask_registry(&self.image, REQUEST_TIMEOUT).await?,
+            Choice::Absent | Choice::Missing(_) => Resolution::Unavailable("its pull policy forbids a pull".to_owned()),
         };
         Ok(match resolution {
             Resolution::Unavailable(why) if !silent.is_empty() => {
@@ -125,8 +138,22 @@ impl Lookup<'_> {
         })
     }
 
+    fn with_digest(&self, digest: &str) -> Result<Reference, StatusError> {
+        parse(&format!("{}@{digest}", self.image.repository()))
+    }
+
+    fn running(&self) -> Vec<pods::Started> {
+        let (mut active, tag) = (pods::active(self.snapshot, Some(self.namespace.as_str())), self.image.to_string());
+        active.retain(|(record, pod)| pod.phase == "Running" && pods::may_name(record, &self.image));
+        active
+            .iter()
+            .flat_map(|(record, _)| pods::started(&record.object_once()))
+            .filter(|it| it.image == tag)
+            .collect()
+    }
+
     async fn ask_nodes(&self, pinned: Option<&str>) -> Result<Seen, StatusError> {
-        let pinned = pinned.map(|digest| parse(&format!("{}@{digest}", self.image.repository()))).transpose()?;
+        let pinned = pinned.map(|digest| self.with_digest(digest)).transpose()?;
         let _permit = acquire(&self.copies.user_searches).await?;
         let asked = aside(|| search::candidates(self.snapshot, &self.nodes, &self.namespace, &self.image));
         let (mut tag_calls, mut pin_calls) = (Vec::new(), Vec::new());
@@ -138,11 +165,12 @@ impl Lookup<'_> {
         }
         let (of_tag, of_pin) = join(join_all(tag_calls), join_all(pin_calls)).await;
         let unasked = self.nodes.values().filter(|node| node.is_real() && !asked.contains(&node.name));
-        let mut seen = Seen { silent: unasked.map(|node| node.name.clone()).collect(), ..Seen::default() };
+        let running = if pinned.is_none() { aside(|| self.running()) } else { Vec::new() };
+        let mut seen = Seen { running, silent: unasked.map(|node| node.name.clone()).collect(), ..Seen::default() };
         for (responses, copies) in [(of_tag, &mut seen.tagged), (of_pin, &mut seen.pinned)] {
             for (node, response) in responses {
                 if let Ok(copy) = response {
-                    copies.extend(copy.filter(|copy| copy.allows(&self.logins, true)));
+                    copies.extend(copy.filter(|copy| copy.allows(&self.logins, true)).map(|copy| (node, copy)));
                 } else {
                     seen.silent.insert(node);
                 }
@@ -151,35 +179,22 @@ impl Lookup<'_> {
         Ok(seen)
     }
 
-    fn node_selector(&self) -> Result<Labels, StatusError> {
-        let namespace = self.snapshot.find("namespaces", "", &self.namespace);
-        let configured = &self.copies.master.pipeline.options().admission.node_selectors;
-        match namespace.and_then(|it| it.object().annotation(NODE_SELECTOR)) {
-            Some(text) => parse_labels(text).map_err(StatusError::internal),
-            None => Ok(configured.get(CLUSTER_DEFAULT).cloned().unwrap_or_default()),
-        }
-    }
-
     /// They get the namespace's logins and use their own, so each must be one that its Pods may run on.
     fn resolvers(&self) -> Result<Vec<String>, StatusError> {
-        let (selector, active) = (self.node_selector()?, pods::active(self.snapshot, Some(self.namespace.as_str())));
+        let allowed = self.copies.master.selected_nodes(self.snapshot, &self.namespace)?;
+        let active = pods::active(self.snapshot, Some(self.namespace.as_str()));
         let used: BTreeSet<&str> = active.iter().map(|(_, pod)| pod.node_name.as_str()).collect();
-        let is_selected = |name: &str| {
-            self.snapshot.find("nodes", "", name).is_some_and(|node| {
-                selector.iter().all(|(key, value)| node.object_once().label(key) == Some(value.as_str()))
-            })
-        };
         let mut usable: Vec<_> = self.nodes.values().filter(|node| node.is_usable()).collect();
         usable.sort_by_key(|node| (!used.contains(node.name.as_str()), !node.is_schedulable));
-        let selected = usable.into_iter().filter(|node| is_selected(&node.name));
+        let selected = usable.into_iter().filter(|node| allowed.contains(&node.name));
         Ok(selected.take(MAX_RESOLVERS).map(|node| node.name.clone()).collect())
     }
 
-    async fn ask_registry(&self) -> Result<Resolution, StatusError> {
-        let mut refusal = None;
+    async fn ask_registry(&self, image: &Reference, limit: Duration) -> Result<Resolution, StatusError> {
+        let (mut refusal, deadline) = (None, self.deadline.min(Instant::now() + limit));
         let mut failure = "no ready node that the namespace may use can resolve tags".to_owned();
         for node in aside(|| self.resolvers())? {
-            match timeout_at(self.deadline, self.ask_through(&node)).await {
+            match timeout_at(deadline, self.ask_through(&node, image)).await {
                 Ok(Ok(digest)) => return Ok(Resolution::Digest(digest)),
                 Ok(Err(error)) if matches!(error.code, Code::FailedPrecondition | Code::DeadlineExceeded) => {
                     refusal = refusal.or(Some(error.message));
@@ -194,9 +209,9 @@ impl Lookup<'_> {
         Ok(refusal.map_or(Resolution::Unknown(failure), Resolution::Unavailable))
     }
 
-    async fn ask_through(&self, node: &str) -> Result<String, NodeError> {
+    async fn ask_through(&self, node: &str, image: &Reference) -> Result<String, NodeError> {
         let mut request = ResolveImageRequest::default();
-        request.image = self.image.to_string();
+        request.image = image.to_string();
         for PullSecret { credentials, .. } in self.logins.clone() {
             let mut login = RegistryLogin::default();
             (login.username, login.password) = (credentials.username, credentials.password);

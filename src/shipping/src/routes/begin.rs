@@ -45,7 +45,8 @@ impl Shipping {
         if !self.delete_all(&snapshot, stale).await? {
             return Err(contended());
         }
-        let mut candidates = placement::ranked(&nodes, &records::list(&snapshot, namespace)?, contents);
+        let preferred = aside(|| self.preferred_nodes(&snapshot, namespace));
+        let mut candidates = placement::ranked(&nodes, &preferred, &records::list(&snapshot, namespace)?, contents);
         candidates.retain(|node| node.platform == contents.platform);
         candidates.truncate(MAX_CANDIDATES);
         (upload.node, upload.missing) = self.choose(candidates, contents).await?;

@@ -69,9 +69,9 @@ impl Delivery {
             }
             self.pins_by_default.push(found.is_some_and(|it| it.pin_compose_projects));
         }
-        if let Some(project) = project.as_deref_mut().filter(|_| old.is_none()) {
+        if let Some(project) = project.as_deref_mut() {
             for cluster in clusters {
-                project.choose_builds(cluster, objects, &args.ship).await?;
+                project.choose_builds(cluster, objects, &args.ship, old.is_none()).await?;
             }
         }
         let ships = !args.ship.is_empty() || project.as_deref().is_some_and(Project::ships);
@@ -111,12 +111,14 @@ impl Delivery {
             shipper.replace(image, local, objects.iter_mut().chain(&mut services)).await?;
         }
         let Some(project) = project else {
+            shipper.confirm().await?;
             if self.args.pin_images == Some(true) {
                 self.pin(cluster, namespace, objects, &mut [], Vec::new()).await?;
             }
             return Ok(None);
         };
         project.ship(&mut shipper).await?;
+        shipper.confirm().await?;
         let Live { images, workloads } = project.live(&cluster.remote).await?;
         let by_default = self.pins_by_default.get(cluster.position.unwrap_or(0)) == Some(&true);
         let is_pinned = self.args.pin_images.unwrap_or(by_default || pins::is_marked(&workloads));

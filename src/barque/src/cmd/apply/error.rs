@@ -22,6 +22,8 @@ pub enum ApplyError {
     Build(#[from] BuildError),
     #[error("nothing was applied: cannot ship {image}")]
     Ship { image: String, source: ImageError },
+    #[error("nothing was applied: {image} was shipped, but is gone; do all images fit into the namespace's limit?")]
+    Evicted { image: String },
     #[error("--ship {image}: no container in the files has this image")]
     Unnamed { image: String },
     #[error("{server} cannot hold shipped images; upgrade all masters, or pass --registry to push what Compose builds")]
@@ -34,7 +36,7 @@ pub enum ApplyError {
     PullWithoutPins,
     #[error("-o yaml uses no cluster, so it neither ships nor pins; add --dry-run to see the images' names")]
     NeedsCluster,
-    #[error("--build needs a Compose file")]
+    #[error("--build and --no-build need a Compose file")]
     NothingToBuild,
     #[error("--env-file, --profile, --waive and --registry need a Compose file")]
     NoComposeFile,

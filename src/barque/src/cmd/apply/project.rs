@@ -46,6 +46,9 @@ pub struct ComposeArgs {
     /// Compose: also build the services that have both `build` and `image`, instead of pulling them.
     #[arg(long)]
     build: bool,
+    /// Compose: pull the services that have both `build` and `image`, even if they were built so far.
+    #[arg(long, conflicts_with_all = ["build", "registry"])]
+    no_build: bool,
 }
 
 pub struct Project {
@@ -72,7 +75,7 @@ impl Project {
         has_cluster: bool,
     ) -> Result<Option<Self>, ApplyError> {
         let Some((first, _)) = files.first() else {
-            if args.build {
+            if args.build || args.no_build {
                 return Err(ApplyError::NothingToBuild);
             }
             let has_none =
@@ -90,8 +93,11 @@ impl Project {
             profiles: args.profile.clone(),
         };
         let options = Options { waived: args.waive.clone(), registry: args.registry.clone(), ..Options::default() };
-        let optional =
-            if args.registry.is_none() { optional_builds(&input, &directory, &options)? } else { Vec::new() };
+        let optional = if args.registry.is_none() && !args.no_build {
+            optional_builds(&input, &directory, &options)?
+        } else {
+            Vec::new()
+        };
         let mut choices = Choices::default();
         (choices.ships, choices.adapts_bind_mounts) = (has_cluster || args.build, has_cluster);
         if args.build {
@@ -125,15 +131,18 @@ impl Project {
         existing::read_live(remote, &self.draft).await
     }
 
-    /// As with Compose, a service that has an `image` too is built if that cannot be had. It then stays built.
-    /// `objects` are those of the manifests, and `shipped` the images of `--ship`.
+    /// As with Compose, a new service that has an `image` too is built if that cannot be had. It then stays built.
+    /// `objects` are those of the manifests, and `shipped` the images of `--ship`. Unless all clusters
+    /// `can_ship`, only what already runs a shipped image is chosen.
     pub async fn choose_builds(
         &mut self,
         cluster: &Cluster,
         objects: &[Value],
         shipped: &[Reference],
+        can_ship: bool,
     ) -> Result<(), ApplyError> {
-        let mut open = self.pulled();
+        let pulled = self.pulled();
+        let mut open = pulled.clone();
         open.retain(|workload| {
             let container = containers::first(workload);
             self.optional.iter().any(|it| container["name"] == it.container)
@@ -147,9 +156,14 @@ impl Project {
             let is_own = |it: &&Value| containers::first(it)["name"] == build.container;
             let Some(workload) = open.iter().find(is_own) else { continue };
             let running = live.iter().find(is_own).map(containers::first).and_then(containers::image);
-            if build.is_preferred || running.as_ref().is_some_and(Name::is_claimed_by) {
+            if can_ship && build.is_preferred {
                 self.choices.builds.insert(build.service.clone());
-            } else if build.has_context {
+            } else if running.as_ref().is_some_and(Name::is_claimed_by) {
+                let (service, image) = (&build.service, containers::first(workload).text("image"));
+                let why = "because it runs a shipped image";
+                cluster.note(format!("Note: {service} is built, {why}. To run {image} instead, pass --no-build."));
+                self.choices.builds.insert(build.service.clone());
+            } else if can_ship && build.has_context && !is_deployed(workload, &pulled, &live) {
                 undecided.push((&build.service, workload));
             }
         }
@@ -260,5 +274,27 @@ impl Project {
             }
         }
         Ok(conversion)
+    }
+}
+
+/// Whether any service with this one's image has a live workload. A build would replace the image of all of them.
+fn is_deployed(workload: &Value, services: &[Value], live: &[Value]) -> bool {
+    let image = tag(containers::first(workload));
+    let mut users = services.iter().map(containers::first).filter(|it| tag(it) == image);
+    users.any(|user| live.iter().any(|it| containers::first(it)["name"] == user["name"]))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_image_is_deployed_if_any_of_its_services_is() {
+        let services = [("web", "app"), ("worker", "app:latest"), ("db", "db")]
+            .map(|(name, image)| json!({"kind": "Pod", "spec": {"containers": [{"name": name, "image": image}]}}));
+        let found: Vec<bool> = services.chunks(1).map(|live| is_deployed(&services[0], &services, live)).collect();
+        assert_eq!(found, [true, true, false]);
     }
 }

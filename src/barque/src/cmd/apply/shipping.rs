@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use barque_admin::routes::ListImages;
 use barque_api::compose::Image;
 use barque_images::Reference;
 use serde_json::Value;
@@ -18,13 +19,15 @@ pub struct Shipper<'a> {
     /// For objects that name none.
     namespace: &'a str,
     dry_run: bool,
+    /// The shipped names, by namespace.
+    names: BTreeMap<String, Vec<String>>,
     /// By shipped name.
     pub descriptions: BTreeMap<String, Image>,
 }
 
 impl<'a> Shipper<'a> {
     pub fn new(cluster: &'a Cluster, namespace: &'a str, dry_run: bool) -> Self {
-        Self { cluster, namespace, dry_run, descriptions: BTreeMap::new() }
+        Self { cluster, namespace, dry_run, names: BTreeMap::new(), descriptions: BTreeMap::new() }
     }
 
     /// Returns the shipped name.
@@ -32,7 +35,24 @@ impl<'a> Shipper<'a> {
         let shipped = ship(self.cluster, local, namespace, self.dry_run).await;
         let name = shipped.map_err(|source| ApplyError::Ship { image: local.repository.clone(), source })?.to_string();
         self.descriptions.insert(name.clone(), local.description.clone());
+        self.names.entry(namespace.to_owned()).or_default().push(name.clone());
         Ok(name)
+    }
+
+    /// Nothing names the images yet, so at a namespace's limit a later one may have evicted an earlier one.
+    pub async fn confirm(&self) -> Result<(), ApplyError> {
+        for (namespace, names) in &self.names {
+            if self.dry_run || names.len() < 2 {
+                continue;
+            }
+            let list = self.cluster.remote.call(ListImages::request(namespace.clone())).await?.body;
+            let kept: Vec<String> = list.items.iter().map(|it| it.image.contents.name.to_string()).collect();
+            // Simulated nodes have no platform here, and take no image.
+            if let Some(image) = names.iter().find(|&name| !list.platforms.is_empty() && !kept.contains(name)) {
+                return Err(ApplyError::Evicted { image: image.clone() });
+            }
+        }
+        Ok(())
     }
 
     /// Ships an image to the namespace of each object that names it, and puts the shipped name there.

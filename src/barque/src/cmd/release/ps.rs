@@ -1,6 +1,7 @@
 //! `barque ps`.
 
 use barque_admin::routes::releases::{Phase, RevisionId};
+use barque_api::names::image_tag;
 use barque_process::{errln, out};
 use clap::Args;
 use serde_json::{Value, json};
@@ -29,7 +30,13 @@ fn joined(items: impl IntoIterator<Item = String>) -> String {
     if all.is_empty() { "-".to_owned() } else { all.join(",") }
 }
 
-fn workload(object: &Value, pods: &[Value], release: &Release) -> Value {
+/// A table leaves out the digest of an image that has a tag too.
+fn shown(image: &str, output: Output) -> String {
+    let pin = image.split_once('@').filter(|_| output != Output::Json && !image_tag(image).is_empty());
+    pin.map_or(image, |(tagged, _)| tagged).to_owned()
+}
+
+fn workload(object: &Value, pods: &[Value], release: &Release, output: Output) -> Value {
     let count = |pointer: &str| object.pointer(pointer).and_then(Value::as_u64);
     let (ready, wanted) = match text(object, "/kind") {
         "DaemonSet" => (count("/status/numberReady"), count("/status/desiredNumberScheduled")),
@@ -45,10 +52,11 @@ fn workload(object: &Value, pods: &[Value], release: &Release) -> Value {
         Some(known) => known.message.clone(),
         None => "no longer in the files".to_owned(),
     };
+    let images = list(object, "/spec/template/spec/containers").iter().map(|it| shown(text(it, "/image"), output));
     json!({
         "name": title(object), "ready": format!("{}/{}", ready.unwrap_or(0), wanted.unwrap_or(1)),
         "restarts": restarts.to_string(), "nodes": joined(own().map(|pod| text(pod, "/spec/nodeName").to_owned())),
-        "images": joined(list(object, "/spec/template/spec/containers").iter().map(|it| text(it, "/image").to_owned())),
+        "images": joined(images),
         "state": state,
     })
 }
@@ -95,7 +103,7 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
     let found = release.all_workloads().await?;
     let pods = release.pods(&found.iter().flatten().cloned().collect::<Vec<_>>()).await?;
     let row = |found: &Result<Value, String>| match found {
-        Ok(object) => workload(object, &pods, &release),
+        Ok(object) => workload(object, &pods, &release, args.output),
         Err(name) => json!({"name": name, "state": "deleted"}),
     };
     let workloads: Vec<Value> = found.iter().map(row).collect();
@@ -118,4 +126,17 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
         out!("\n{}", columns(&routes, &["name", "inside", "outside"]));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_table_hides_a_digest_and_only_beside_a_tag() {
+        let [pinned, untagged] = ["web:1", "r.test:5000/web"].map(|it| format!("{it}@sha256:{}", "a".repeat(64)));
+        assert_eq!(shown(&pinned, Output::Text), "web:1");
+        assert_eq!(shown(&pinned, Output::Json), pinned);
+        assert_eq!(shown(&untagged, Output::Text), untagged);
+    }
 }
