@@ -353,6 +353,7 @@ impl NodeNetwork {
         let plan = self.effective().1;
         if let Some(cni) = &self.config.cni {
             let mut invocation = cni.load(plan.as_ref().map_or(&[], |plan| &plan.pod_cidrs))?;
+            veth::bring_loopback_up(netns).await?;
             attachment.cni = Some(invocation.clone());
             self.lock_attachments().put(&attachment)?;
             let added = invocation.add(&attachment, netns).await;

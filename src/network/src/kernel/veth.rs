@@ -26,6 +26,14 @@ const HOST_MAC: [u8; 6] = [0x0e, 0xba, 0, 0, 0, 1];
 /// The kernel needs a link-local address to resolve a neighbour for forwarded
 /// packets, and its own is unusable until duplicate address detection ends.
 const HOST_LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
+/// It is down in a namespace that Docker has not created.
+const LOOPBACK: &str = "lo";
+
+/// Brings up the loopback interface of a sandbox that a CNI plugin connects.
+pub(crate) async fn bring_loopback_up(netns: &Path) -> Result<(), NetworkError> {
+    let netns = File::open(netns).map_err(NetworkError::system("open the sandbox's network namespace"))?;
+    bring_up(&enter(netns, false).await?, LOOPBACK).await.map(drop)
+}
 
 /// Creates and configures both ends.
 pub async fn create(host: &Netlink, plan: &Plan, attachment: &Attachment, netns: &Path) -> Result<(), NetworkError> {
@@ -38,6 +46,7 @@ pub async fn create(host: &Netlink, plan: &Plan, attachment: &Attachment, netns:
     configure_host(host, plan, attachment).await?;
 
     let pod = enter(netns, attachment.addresses.iter().any(IpAddr::is_ipv6)).await?;
+    bring_up(&pod, LOOPBACK).await?;
     let index = bring_up(&pod, INTERFACE).await?;
     for (address, gateway) in with_gateways(plan, attachment) {
         pod.add_address(index, address, |_| ()).await?;
