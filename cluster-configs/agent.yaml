@@ -12,6 +12,8 @@ tls:
 logsListen: 0.0.0.0:10250
 runtime:
   docker: {}
+# No sandbox containers, where Docker allows it (docs/reference/sandboxes.md).
+mountNamespaces: true
 zones: [zone-a]
 # For Pods that opt in to automatic failover (docs/operate/fencing.md).
 defaults: 4

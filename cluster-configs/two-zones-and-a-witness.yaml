@@ -29,6 +29,7 @@ defaults: 4
 # Clients and Pods leave machines that half work, and replicas return to zones that recover.
 failover: {drainUnfitMasters: true, replaceStuckPods: true, rebalance: true}
 images: {copyBetweenNodes: true, pinComposeProjects: true}
+nodes: {mountNamespaces: true}
 releases: {strict: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use barque_input::from_value;
+use barque_input::{Problem, from_value};
 use barque_settings::extensions::{self, AgentExtensions};
 use barque_settings::{ConfigError, LogConfig, Source};
 
@@ -37,12 +37,8 @@ impl AgentConfig {
         source: Source,
         finish: impl Fn(&mut Self) -> Result<(), ConfigError>,
     ) -> Result<(Self, AgentExtensions), ConfigError> {
-        let parse_released = |mut document: serde_json::Value| {
-            let log = document.as_object_mut().and_then(|map| map.remove("log"));
-            let log = log.map(from_value::<LogConfig>).transpose().map_err(|problem| problem.within("log"))?;
-            let has_lease = document.pointer(LEASE).is_some();
-            let options = with_lease(from_value(document)?, has_lease);
-            let mut config = Self { options, log: log.unwrap_or_default() };
+        let parse_released = |document: serde_json::Value| {
+            let mut config = parse_document(document)?;
             for master in &mut config.options.masters {
                 if let Some(address) = master.strip_prefix("https://") {
                     *master = address.trim_end_matches('/').into();
@@ -68,6 +64,16 @@ impl AgentConfig {
         })
     }
 
+    /// As [`Self::from_document`], with the later options.
+    pub fn from_extended_document(document: serde_json::Value) -> Result<(Self, AgentExtensions), Problem> {
+        extensions::parse(document, parse_document)
+    }
+
+    /// As [`Self::to_document`], with the later options.
+    pub fn to_extended_document(&self, later: &AgentExtensions) -> serde_json::Value {
+        extensions::document(&self.to_document(), later)
+    }
+
     /// The document of a file with this configuration.
     #[must_use]
     pub fn to_document(&self) -> serde_json::Value {
@@ -81,6 +87,13 @@ impl AgentConfig {
         }
         document
     }
+}
+
+fn parse_document(mut document: serde_json::Value) -> Result<AgentConfig, Problem> {
+    let log = document.as_object_mut().and_then(|map| map.remove("log"));
+    let log = log.map(from_value::<LogConfig>).transpose().map_err(|problem| problem.within("log"))?;
+    let has_lease = document.pointer(LEASE).is_some();
+    Ok(AgentConfig { options: with_lease(from_value(document)?, has_lease), log: log.unwrap_or_default() })
 }
 
 fn with_lease(mut options: barque_node::Options, has_lease: bool) -> barque_node::Options {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::images::ImagesConfig;
+use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 
@@ -27,6 +28,8 @@ pub struct Extensions {
     pub drain_unfit_masters: Option<bool>,
     /// Copies and pins of images.
     pub images: ImagesConfig,
+    /// What joining nodes get.
+    pub nodes: NodesConfig,
     /// Where findings are sent.
     pub notifications: NotificationsConfig,
     /// What `barque apply` does and checks.
@@ -45,6 +48,7 @@ impl Extensions {
             replace_stuck_pods: Some(true),
             drain_unfit_masters: Some(true),
             images: ImagesConfig { copy_between_nodes: Some(true), pin_compose_projects: Some(true) },
+            nodes: NodesConfig { mount_namespaces: Some(true) },
             releases: ReleasesConfig { strict: Some(true) },
             ..Self::default()
         }

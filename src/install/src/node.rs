@@ -10,7 +10,7 @@ use barque_admin::messages::{Joining, NodeAdmission};
 use barque_admin::routes::JoinNode;
 use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
-use barque_config::{AgentConfig, Defaults, LogConfig};
+use barque_config::{AgentConfig, AgentExtensions, Defaults, LogConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{errln, files, outln};
 use tokio::time::{Instant, sleep};
@@ -116,7 +116,10 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     let known = defaults.min(Defaults::LATEST.into());
     let options = options.with_defaults(Defaults::try_from(known).unwrap_or_default());
     let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));
-    config_file::write(&path, &config.to_document(), detail, |document| AgentConfig::from_document(document).ok())?;
+    let mut extensions = AgentExtensions::default();
+    extensions.mount_namespaces = defaults >= AgentExtensions::MOUNTS_NAMESPACES_SINCE;
+    let document = config.to_extended_document(&extensions);
+    config_file::write(&path, &document, detail, |document| AgentConfig::from_extended_document(document).ok())?;
     let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();
     let requested = names.iter().map(|name| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string()));
     Ok(Joined { path, options: config.options, withheld: requested.filter(|name| !issued.contains(name)).collect() })

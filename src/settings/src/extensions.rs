@@ -15,9 +15,16 @@ use crate::agent_error::AgentError;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct AgentExtensions {}
+pub struct AgentExtensions {
+    /// Whether new Pods do without a sandbox container where the engine allows it (RFD 0028).
+    #[serde(rename = "mountNamespaces")]
+    pub mount_namespaces: bool,
+}
 
 impl AgentExtensions {
+    /// The generation of defaults from which a joining node sets [`Self::mount_namespaces`]. It is never stored.
+    pub const MOUNTS_NAMESPACES_SINCE: u8 = 5;
+
     /// Checks what the types do not.
     pub fn check(&self) -> Result<(), AgentError> {
         Ok(())

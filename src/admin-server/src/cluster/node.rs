@@ -167,7 +167,7 @@ impl ClusterPaths {
         info!(node = asked.name, token = token.id, "node joining");
         let masters = sessions::serving(&self.store);
         let upgrades_enabled = self.config.defaults >= Defaults::V3;
-        let defaults = u8::from(self.config.defaults);
+        let defaults = self.settings.extensions.nodes.generation(self.config.defaults);
         let node = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled };
         Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted { node, defaults })))
     }

@@ -10,7 +10,7 @@ use barque_agent::options::{RuntimeOptions, SimulatedOptions, Tls};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_chaos::hosts::{Bed, WATCHDOG};
 use barque_chaos::network::Network;
-use barque_config::cluster_settings::seed_new_cluster;
+use barque_config::cluster_settings::{self, seed_new_cluster};
 use barque_config::{
     AgentConfig, ApiConfig, ClusterConfig, ConnectionsConfig, Extensions, FrontProxyConfig, MemberConfig, Overlay,
     ServerConfig, ServicesConfig, TlsConfig,
@@ -204,6 +204,9 @@ impl Layout {
         let serving = masters.iter().filter(|m| m.role != MemberRole::Witness);
         let addresses: Vec<_> = serving.map(|m| m.address.clone()).collect();
         if with_docker {
+            let settings = cluster_settings::local(&members[0].data_dir);
+            let of_cluster = settings.get("nodes.mountNamespaces").and_then(Value::as_bool);
+            let mounts_namespaces = extensions.nodes.mount_namespaces.or(of_cluster) == Some(true);
             for index in 1..=args.agents() {
                 let name = format!("node-{index}");
                 let (zone, on) = (zone_of(index), host_of(index));
@@ -229,7 +232,12 @@ impl Layout {
                 } else {
                     json!({"watchdog": "off"})
                 };
-                members.push(prepare_agent(config, Some(fencing), &authority, &overlay, on, vec![name], now)?);
+                let mut more = vec![("fencing", fencing)];
+                // The machine's own engine would need a script in the developer's /usr/local.
+                if mounts_namespaces && on.is_some() {
+                    more.push(("mountNamespaces", json!(true)));
+                }
+                members.push(prepare_agent(config, more, &authority, &overlay, on, vec![name], now)?);
             }
         }
         let stand_in = if with_docker { 0 } else { u32::from(args.agents()) };
@@ -242,7 +250,7 @@ impl Layout {
             config.max_pods = args.simulated_max_pods;
             config.sessions_per_connection = args.simulated_sharing.into();
             let nodes = (0..count).map(|number| format!("{name}-{number}")).collect();
-            members.push(prepare_agent(config, None, &authority, &overlay, on, nodes, now)?);
+            members.push(prepare_agent(config, Vec::new(), &authority, &overlay, on, nodes, now)?);
         }
 
         let administrator = CertificatePaths::new(&directory, "admin");
@@ -434,7 +442,7 @@ fn simulated(count: u32, process: u8) -> RuntimeOptions {
 
 fn prepare_agent(
     options: Options,
-    fencing: Option<Value>,
+    more: Vec<(&str, Value)>,
     authority: &Authority,
     overlay: &Overlay,
     on: Option<&DevHost>,
@@ -454,8 +462,8 @@ fn prepare_agent(
     let config = AgentConfig { options, log: overlay.log.clone().unwrap_or_default() };
     let path = data_dir.join("agent.yaml");
     let mut document = config.to_document();
-    if let Some(fencing) = fencing {
-        document["fencing"] = fencing;
+    for (option, value) in more {
+        document[option] = value;
     }
     write_yaml(&path, &document)?;
     Ok(Member {
