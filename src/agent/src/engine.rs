@@ -3,6 +3,7 @@
 mod api_version;
 pub(crate) mod exec;
 pub mod labels;
+pub(crate) mod namespaces;
 pub(crate) mod registry;
 
 use std::collections::HashMap;
@@ -26,6 +27,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
 
 pub use self::exec::ExecError;
+use self::namespaces::Mounts;
 use crate::error::AgentError;
 use crate::node::address_towards;
 use crate::options::DockerOptions;
@@ -179,19 +181,45 @@ impl Engine {
             if label(&inspect, labels::CONTAINER) == labels::SANDBOX {
                 let mut sandbox = sandbox(&found.id, &inspect);
                 if sandbox.running && !label(&inspect, labels::ATTACHED).is_empty() {
-                    let addresses = attachments::addresses(&network_directory(&self.data_dir), &found.id);
-                    sandbox.ips = addresses.map_err(std::io::Error::other)?.iter().map(ToString::to_string).collect();
+                    sandbox.ips = self.addresses(&found.id)?;
                 }
                 sandboxes.push(sandbox);
             } else if let Some(record) = self.container(&found.id, &inspect).await {
                 seen.containers.push(record);
             }
         }
+        for namespaces::Listed { id, record, is_live, .. } in namespaces::list(&self.data_dir, uid).await? {
+            let ips = if is_live { self.addresses(&id)? } else { Vec::new() };
+            let start_time = time(Some(record.start_time.as_str()));
+            // It loses a tie against a container, which 0.3.0 has created without seeing it.
+            sandboxes.insert(0, SandboxRecord { id, attempt: record.attempt, running: is_live, ips, start_time });
+        }
         sandboxes.sort_by_key(|sandbox| (sandbox.running, sandbox.attempt));
         seen.sandbox = sandboxes.pop();
         seen.stale_sandboxes = sandboxes.into_iter().map(|sandbox| sandbox.id).collect();
         seen.containers.sort_by(|a, b| (&a.name, a.restarts, &a.id).cmp(&(&b.name, b.restarts, &b.id)));
         Ok(seen)
+    }
+
+    fn addresses(&self, sandbox: &str) -> std::io::Result<Vec<String>> {
+        let addresses = attachments::addresses(&network_directory(&self.data_dir), sandbox);
+        Ok(addresses.map_err(std::io::Error::other)?.iter().map(ToString::to_string).collect())
+    }
+
+    /// The file of a sandbox's network namespace. Unlike a pid, it cannot come to mean another one.
+    pub(crate) async fn netns(&self, sandbox: &str) -> Result<Option<PathBuf>, Error> {
+        if let Some(mounts) = Mounts::of(&self.data_dir, sandbox) {
+            return Ok(mounts.is_live().await?.then(|| mounts.0.join(namespaces::NET)));
+        }
+        let inspected = self.docker.inspect_container(sandbox, None::<InspectContainerOptions>).await?;
+        Ok(inspected.network_settings.and_then(|settings| settings.sandbox_key).map(PathBuf::from))
+    }
+
+    /// Whether a Pod has a live sandbox or a running container.
+    pub(crate) async fn is_active(&self, uid: &str) -> Result<bool, Error> {
+        // In this order: no container starts after its sandbox has ended.
+        let is_live = namespaces::live(&self.data_dir, uid).await?.is_some();
+        Ok(is_live || self.find(&[(labels::UID, uid)]).await?.iter().any(|container| container.running))
     }
 
     async fn container(&self, id: &str, inspect: &ContainerInspectResponse) -> Option<ContainerRecord> {
@@ -323,8 +351,11 @@ impl Engine {
         self.docker.start_container(id, None).await
     }
 
-    /// Sends a signal; a container that does not run is fine.
+    /// Sends a signal; a container that does not run is fine. Any signal ends a sandbox that is no container.
     pub async fn kill(&self, id: &str, signal: &str) -> Result<(), Error> {
+        if let Some(mounts) = Mounts::of(&self.data_dir, id) {
+            return Ok(mounts.stop().await?);
+        }
         let options = KillContainerOptionsBuilder::new().signal(signal).build();
         match self.docker.kill_container(id, Some(options)).await {
             Err(error) if is_status(&error, 409) || is_status(&error, 404) => Ok(()),
@@ -339,8 +370,11 @@ impl Engine {
         named.unwrap_or_else(|| "SIGTERM".to_owned())
     }
 
-    /// Removes a container, whatever it does; one that is gone is fine.
+    /// Removes a container or a sandbox, whatever it does; one that is gone is fine.
     pub async fn remove(&self, id: &str) -> Result<(), Error> {
+        if let Some(mounts) = Mounts::of(&self.data_dir, id) {
+            return Ok(mounts.remove().await?);
+        }
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         match self.docker.remove_container(id, Some(options)).await {
             // 409: somebody else removes it just now.

@@ -52,6 +52,7 @@ pub mod state;
 mod state_key;
 #[cfg(test)]
 mod test_certificates;
+mod threads;
 pub mod tokens;
 pub mod volumes;
 

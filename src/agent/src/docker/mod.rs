@@ -190,18 +190,24 @@ impl DockerRuntime {
         Arc::clone(self.shared.network.get_or_init(|| {
             let (engine, site) = (self.shared.engine.clone(), Arc::clone(&self.shared.site));
             let (tasks, shutdown) = (self.tasks.clone(), self.shutdown.clone());
-            Arc::new(Network::new(options.clone(), address, engine, site, self.watch_services(), tasks, shutdown))
+            let (services, wake) = (self.watch_services(), self.waker());
+            Arc::new(Network::new(options.clone(), address, engine, site, services, wake, tasks, shutdown))
         }))
+    }
+
+    /// Wakes the worker of a Pod, by uid.
+    fn waker(&self) -> Box<dyn Fn(&str) + Send + Sync> {
+        let workers = Arc::clone(&self.workers);
+        Box::new(move |uid: &str| {
+            if let Some(worker) = workers.lock().get(uid) {
+                worker.wake.notify_one();
+            }
+        })
     }
 
     /// Enables CSI volumes. Call it before the first Pod arrives.
     pub(crate) fn start_csi(&self, options: &Options, node: &mut Node) -> Result<(), AgentError> {
-        let workers = Arc::clone(&self.workers);
-        let wake = Box::new(move |uid: &str| {
-            if let Some(worker) = workers.lock().get(uid) {
-                worker.wake.notify_one();
-            }
-        });
+        let wake = self.waker();
         let api = ApiClient::new(options.tls.clone(), self.watch_services());
         let host =
             AgentHost { api, outbox: Arc::clone(&self.shared.outbox), wake, world: self.shared.engine.world.clone() };

@@ -248,9 +248,7 @@ pub async fn port_forward(engine: &Engine, start: PortStart, mut input: PortInpu
     let seen = engine.observe(&start.uid, &Observed::default()).await.map_err(failed)?;
     let sandbox = seen.sandbox.filter(|sandbox| sandbox.running);
     let sandbox = sandbox.ok_or_else(|| Status::failed_precondition("the pod is not running"))?;
-    let inspect = engine.docker.inspect_container(&sandbox.id, None::<InspectContainerOptions>).await;
-    let namespace = inspect.map_err(failed)?.network_settings.and_then(|settings| settings.sandbox_key);
-    let namespace = namespace.unwrap_or_default().into();
+    let namespace = engine.netns(&sandbox.id).await.map_err(failed)?.unwrap_or_default();
     let addresses: Vec<IpAddr> = sandbox.ips.iter().filter_map(|ip| ip.parse().ok()).collect();
     let connected = match pod_address {
         None => dial::connect(namespace, addresses.first().copied(), port).await,

@@ -27,7 +27,7 @@ pub async fn ranges(engine: &Engine, network: &str) -> Result<Vec<IpNet>, Error>
 
 /// The nodes of a cluster that have containers on this engine.
 pub async fn nodes_here(engine: &Engine, cluster: &str) -> Result<BTreeSet<String>, Error> {
-    let found = engine.find(&[(labels::CLUSTER, cluster), (labels::CONTAINER, labels::SANDBOX)]).await?;
+    let found = engine.find(&[(labels::CLUSTER, cluster)]).await?;
     Ok(found.into_iter().filter_map(|mut container| container.labels.remove(labels::NODE)).collect())
 }
 

@@ -88,6 +88,8 @@ pub struct Network {
     dead: watch::Sender<Arc<DeadPeers>>,
     /// When the rules were last up to date; `None` after a failure.
     synced_at: watch::Sender<Option<Timestamp>>,
+    /// Wakes the worker of a Pod, by uid: the end of mounted namespaces is no event of the engine.
+    wake: Box<dyn Fn(&str) + Send + Sync>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -99,6 +101,7 @@ impl Network {
         engine: Engine,
         site: Arc<RwLock<Site>>,
         assigned_services: watch::Receiver<Arc<Services>>,
+        wake: Box<dyn Fn(&str) + Send + Sync>,
         tasks: TaskTracker,
         shutdown: CancellationToken,
     ) -> Self {
@@ -120,6 +123,7 @@ impl Network {
             dead: watch::Sender::default(),
             verdict: watch::Sender::new(Verdict::Pending),
             synced_at: watch::Sender::default(),
+            wake,
             tasks,
             shutdown,
         }

@@ -8,10 +8,10 @@ use barque_network::attachments::{Attachment, HostPort};
 use barque_network::records::Protocol;
 use bollard::errors::Error;
 use bollard::models::ContainerCreateBody;
-use bollard::query_parameters::InspectContainerOptions;
 
 use super::{Mode, Network, engine_error};
 use crate::engine::labels;
+use crate::engine::namespaces::is_mounted;
 use crate::pods::model::{Desired, Observed};
 use crate::pods::ports::published;
 
@@ -64,10 +64,7 @@ impl Network {
     }
 
     async fn netns(&self, sandbox: &str) -> Result<PathBuf, NetworkError> {
-        let inspected = self.engine.docker.inspect_container(sandbox, None::<InspectContainerOptions>).await;
-        let key = inspected.map_err(engine_error)?.network_settings.and_then(|settings| settings.sandbox_key);
-        // Unlike a pid, this cannot come to mean another namespace.
-        let path = key.map(PathBuf::from).filter(|path| path.exists());
+        let path = self.engine.netns(sandbox).await.map_err(engine_error)?.filter(|path| path.exists());
         let message = "the sandbox has stopped, or its network namespace is not visible to the agent".to_owned();
         path.ok_or(NetworkError::Program { program: "Docker".to_owned(), message })
     }
@@ -95,11 +92,12 @@ impl Network {
         let (engine, uid) = (&self.engine, desired.uid());
         let mut seen = engine.observe(uid, known).await?;
         if let Some(sandbox) = seen.live_sandbox().filter(|it| it.ips.is_empty() && !desired.host_network())
-            && engine
-                .find(&[(labels::UID, uid), (labels::ATTACHED, "true")])
-                .await?
-                .iter()
-                .any(|it| it.id == sandbox.id)
+            && (is_mounted(&sandbox.id)
+                || engine
+                    .find(&[(labels::UID, uid), (labels::ATTACHED, "true")])
+                    .await?
+                    .iter()
+                    .any(|it| it.id == sandbox.id))
         {
             if seen.containers.is_empty() {
                 engine.remove(&sandbox.id).await?;
@@ -133,9 +131,15 @@ impl Network {
         for attachment in attachments {
             // Its Pod's worker may delete it at any time, and another Pod may get its addresses.
             let is_recorded = || !node.attachments(|it| it.sandbox == attachment.sandbox).is_empty();
-            if !sandboxes.iter().any(|it| it.running && it.id == attachment.sandbox) {
+            let is_live = if is_mounted(&attachment.sandbox) {
+                self.engine.netns(&attachment.sandbox).await.map_err(engine_error)?.is_some()
+            } else {
+                sandboxes.iter().any(|it| it.running && it.id == attachment.sandbox)
+            };
+            if !is_live {
                 if is_recorded() {
                     self.delete(&attachment).await;
+                    (self.wake)(&attachment.uid);
                 }
             } else if !node.is_intact(&attachment).await? {
                 // Wait for deletions under way: a Pod that stops loses its interface before its sandbox.
@@ -145,6 +149,7 @@ impl Network {
                 }
                 tracing::warn!(pod = attachment.name, "Pod lost its interface or podCIDR; recreating its sandbox");
                 self.engine.kill(&attachment.sandbox, "SIGKILL").await.map_err(engine_error)?;
+                (self.wake)(&attachment.uid);
             }
         }
         Ok(())

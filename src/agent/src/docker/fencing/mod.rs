@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::PodStatus;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,6 +21,7 @@ use crate::engine::{labels, message};
 use crate::fencing::lease::{Intent, Release};
 use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;
+use crate::threads::aside;
 use crate::volumes::{self, claims};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -208,11 +208,4 @@ impl DockerRuntime {
         }
         Ok(())
     }
-}
-
-/// Not on the runtime's blocking pool, which may be busy, and whose shutdown would wait for a dead server.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    let (sender, receiver) = oneshot::channel();
-    std::thread::Builder::new().name("fencing-io".to_owned()).spawn(move || drop(sender.send(work())))?;
-    receiver.await.map_err(io::Error::other)?
 }

@@ -110,6 +110,7 @@ impl DockerRuntime {
             _ => {
                 monitor.disks.refresh().await;
                 let mut node = sample::read(&self.shared, &monitor.catalog, Detail::Full).await;
+                sample::add_mounted(&self.shared, self.monitored_pods(), &mut node).await;
                 monitor.disks.fill(&mut node);
                 if let Some(report) = monitor.latest() {
                     rates::fill(&mut node, &report);

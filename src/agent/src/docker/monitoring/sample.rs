@@ -12,8 +12,10 @@ use futures::StreamExt as _;
 
 use super::blocking;
 use super::catalog::{Catalog, Entry};
-use crate::docker::usage;
 use crate::docker::worker::Shared;
+use crate::docker::{pause, usage};
+use crate::engine::namespaces;
+use crate::pods::model::Desired;
 
 const MAX_ENGINE_REQUESTS: usize = 8;
 /// Host interfaces whose traffic is already counted for a Pod or for the link below.
@@ -50,11 +52,47 @@ pub async fn read(shared: &Shared, catalog: &Catalog, detail: Detail) -> Node {
     .await
 }
 
-fn pods(mut running: Vec<Arc<Entry>>, mut from_engine: HashMap<String, Usage>, detail: Detail) -> Vec<Pod> {
-    let read = |group: &Group| match group.version() {
+/// Adds what [`read`] takes from a sandbox container, for the Pods that have mounted namespaces instead.
+pub async fn add_mounted(shared: &Shared, assigned: Vec<Arc<Desired>>, node: &mut Node) {
+    for desired in assigned {
+        // What cannot be read has no sample.
+        let Ok(Some(sandbox)) = namespaces::live(&shared.engine.data_dir, desired.uid()).await else { continue };
+        let Ok(counters) = sandbox.mounts.counters().await else { continue };
+        let group = shared.cgroups.pod(&desired);
+        let measured =
+            blocking(move || group.and_then(|it| Some((it.path().to_owned(), usage_of(&it, Detail::Full)?)))).await;
+        let [namespace, name, uid] = [desired.namespace(), desired.name(), desired.uid()].map(str::to_owned);
+        let reference = PodRef { namespace, name, uid };
+        let index = node.pods.partition_point(|pod| pod.reference < reference);
+        if node.pods.get(index).is_none_or(|pod| pod.reference != reference) {
+            node.pods.insert(index, Pod { reference, ..Pod::default() });
+        }
+        let pod = &mut node.pods[index];
+        if let Some((path, usage)) = measured {
+            (pod.cgroup, pod.usage) = (Some(path), usage);
+        }
+        pod.network = procfs::interfaces(&counters);
+        pod.sandbox = Some(Container {
+            cgroup: format!("{}/{}", pod.cgroup.as_deref().unwrap_or_default(), sandbox.id),
+            id: sandbox.id,
+            // Dashboards select network series by a non-empty image.
+            image: pause::IMAGE.to_owned(),
+            started: sandbox.record.created.parse().unwrap_or(node.time),
+            ..Container::default()
+        });
+    }
+}
+
+fn usage_of(group: &Group, detail: Detail) -> Option<Usage> {
+    match group.version() {
         Version::V1 => cgroup::v1(&|file| group.read(file), detail),
         Version::V2 => cgroup::v2(&|file| group.read(file), detail),
-    };
+    }
+}
+
+/// Sorted by reference.
+fn pods(mut running: Vec<Arc<Entry>>, mut from_engine: HashMap<String, Usage>, detail: Detail) -> Vec<Pod> {
+    let read = |group: &Group| usage_of(group, detail);
     running.sort_by(|a, b| a.container.name.cmp(&b.container.name));
     let mut pods: BTreeMap<&PodRef, Pod> = BTreeMap::new();
     for entry in &running {

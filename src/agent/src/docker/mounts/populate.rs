@@ -120,7 +120,7 @@ async fn origin(engine: &Engine, desired: &Desired, path: &str) -> Result<Origin
     if held.is_empty() {
         return Ok(Origin::Gone);
     }
-    if engine.find(&[(labels::UID, uid)]).await?.iter().any(|container| container.running) {
+    if engine.is_active(uid).await? {
         return Err(FillError::InUse);
     }
     Ok(held.into_iter().find(|volume| volume.path == path).map_or(Origin::Image, |it| Origin::Earlier(it.directory)))
