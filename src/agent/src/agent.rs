@@ -82,7 +82,7 @@ impl Agent {
         let shutdown = shutdown.child_token();
         let _all = shutdown.clone().drop_guard();
         let result = match options.runtime.clone() {
-            RuntimeOptions::Docker(docker) => follow_address(&options, &docker, &shutdown).await,
+            RuntimeOptions::Docker(docker) => follow_address(&options, &extensions, &docker, &shutdown).await,
             RuntimeOptions::Simulated(simulated) => run_simulated(&options, simulated, &shutdown).await,
         };
         shutdown.cancel();
@@ -138,6 +138,7 @@ fn fence_after(options: &Options) -> Option<Duration> {
 /// Runs the agent, and restarts it when the node's address changes. Containers are adopted, as after any restart.
 async fn follow_address(
     options: &Options,
+    extensions: &AgentExtensions,
     docker: &DockerOptions,
     shutdown: &CancellationToken,
 ) -> Result<(), AgentError> {
@@ -145,7 +146,7 @@ async fn follow_address(
     let mut address = selector.initial().await;
     while !shutdown.is_cancelled() {
         let (restart, old) = (shutdown.child_token(), address.ip);
-        let mut running = Box::pin(run_docker(options, docker.clone(), old, &restart));
+        let mut running = Box::pin(run_docker(options, extensions, docker.clone(), old, &restart));
         address = tokio::select! {
             result = &mut running => return result,
             changed = selector.changed(address) => changed,
@@ -159,6 +160,7 @@ async fn follow_address(
 
 async fn run_docker(
     options: &Options,
+    extensions: &AgentExtensions,
     docker: DockerOptions,
     address: IpAddr,
     shutdown: &CancellationToken,
@@ -226,6 +228,7 @@ async fn run_docker(
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
     runtime.manage_cgroups(options, &info).await?;
+    runtime.mount_namespaces(extensions.mount_namespaces);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.take_images_from(Arc::clone(&masters), options);
     runtime.encrypt_with(state.key());

@@ -36,6 +36,8 @@ use crate::pods::model::{Desired, claim};
 pub(crate) const PODS: &str = "pods";
 /// In the data directory: a short-lived mount, to find out whether the engine sees it.
 pub(crate) const PROBE: &str = "mount-probe";
+/// In the data directory: the trial of mounted namespaces, its verdict, and where their script is.
+pub(crate) const NAMESPACES: &str = "namespaces";
 /// In the data directory: a directory for each backup or restore that is running.
 pub(crate) const BACKUPS: &str = "agent/backups";
 /// In a Pod's directory: its own volumes, by name.
@@ -223,6 +225,7 @@ pub(crate) fn unbind(data_dir: &Path, uid: &str) -> io::Result<()> {
 /// For a node whose containers are removed: volumes in memory lose their content.
 pub fn unmount_all(data_dir: &Path) -> io::Result<()> {
     barque_mounts::unmount(&data_dir.join(PROBE))?;
+    barque_mounts::unmount_beneath(&data_dir.join(NAMESPACES))?;
     barque_mounts::unmount_beneath(&data_dir.join(BACKUPS))?;
     barque_mounts::unmount_beneath(&data_dir.join(nfs::directory::REMOVALS))?;
     let unpublished = kubelet_dir::unpublish_all(data_dir);

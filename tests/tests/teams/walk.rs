@@ -27,7 +27,7 @@ const OUT_OF_REACH: &str = "access acme-hosts acme-namespace acme-state agent-la
     compose-images container delete-on dial-out enforce-size epoch from-setting grace-seconds hosts image-id lingers \
     load-balancer LoadBalancer machine masters max-hosts max-old-backups move named-users namespace nfs nfs-data \
     nfs-volumes node node-local node-local-data pod PortInUse probe-variables proof restore sandbox spec-hash start-time \
-    loading max-image-bytes team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
+    loading max-image-bytes namespaces team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
 /// The role with `get` on the URL `*`, and on all resources.
 const READER: &str = "reader";
 const ADMINISTRATOR: &str = "cluster-admin";

@@ -83,6 +83,12 @@ impl NodeCgroups {
         self.tree.get().map(|tree| tree.claim(class(desired), desired.uid())).transpose()
     }
 
+    /// Claims a cgroup like a Pod's for a container of the agent's own, if the agent manages cgroups.
+    pub fn claim_spare(&self, name: &'static str) -> Option<(Arc<PodCgroup>, Group)> {
+        let tree = self.tree.get()?;
+        tree.claim(Qos::BestEffort, name).ok().zip(tree.locate(Qos::BestEffort, name).ok())
+    }
+
     pub fn support(&self) -> Support {
         self.support.get().copied().unwrap_or_default()
     }

@@ -1,6 +1,7 @@
 //! From a Pod to what Docker is asked to make. Pure.
 
 mod mounts;
+pub(super) mod namespaces;
 pub(super) mod resolv;
 pub(super) mod resources;
 mod sandbox;
@@ -15,6 +16,7 @@ use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 pub use self::mounts::bind_file;
 pub(super) use self::mounts::target;
 pub use self::resources::limits;
+pub(super) use self::sandbox::nodename;
 pub use self::sandbox::sandbox;
 use crate::engine::labels;
 pub use crate::engine::{CPU_PERIOD, Site};

@@ -1,7 +1,7 @@
 //! What the engine's API does not report, read from its process.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +11,8 @@ use serde_json::Value;
 const DEFAULT_CONFIG: &str = "/etc/docker/daemon.json";
 /// The bit of CAP_SYS_RESOURCE; capabilities(7).
 const SYS_RESOURCE: u64 = 1 << 24;
+/// In a process's `stat` file, after its name: the index of its start time; proc_pid_stat(5).
+const START_TIME_FIELD: usize = 19;
 
 /// A `dockerd` on this machine that is not rootless.
 #[derive(Debug, PartialEq, Eq)]
@@ -105,9 +107,33 @@ pub(super) fn process(socket: &str) -> Option<PathBuf> {
     Some(PathBuf::from(format!("/proc/{pid}")))
 }
 
+/// What tells a process from a later one with its pid, until the next boot. `None` if it has ended.
+pub(super) fn identity(process: &Path) -> io::Result<Option<String>> {
+    let stat = match fs::read(process.join("stat")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => String::from_utf8_lossy(&bytes?).into_owned(),
+    };
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let started = fields.get(START_TIME_FIELD).ok_or(ErrorKind::InvalidData)?;
+    Ok((fields[0] != "Z").then(|| format!("{} {started}", process.display())))
+}
+
+/// Whether the process with this [`identity`] still runs.
+pub(super) fn is_alive(known: &str) -> io::Result<bool> {
+    let Some((process, _)) = known.rsplit_once(' ') else { return Ok(false) };
+    Ok(identity(Path::new(process))?.as_deref() == Some(known))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reused_pid_is_another_process() {
+        let own = identity(Path::new("/proc/self")).unwrap().unwrap();
+        let cases = [own.as_str(), "/proc/self 0", "/proc/0 1", ""];
+        assert_eq!(cases.map(|known| is_alive(known).unwrap()), [true, false, false, false]);
+    }
 
     #[test]
     fn settings_come_from_flags_the_configuration_and_capabilities() {

@@ -17,6 +17,7 @@ mod log_tail;
 mod logs;
 mod monitoring;
 pub(crate) mod mounts;
+mod namespaces;
 mod nfs_volumes;
 mod one_off;
 mod open_files;
@@ -54,6 +55,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::service::Routes;
 
 use self::monitoring::Monitor;
+pub use self::namespaces::stored_sandbox_kind;
 use self::worker::{Shared, Worker};
 use crate::api_client::ApiClient;
 use crate::assignments::{Assignments, PodChange, Views};
@@ -136,6 +138,7 @@ impl DockerRuntime {
             ports: Mutex::default(),
             held_streams: one_off::HeldStreams::default(),
             cgroups: cgroups::NodeCgroups::default(),
+            namespaces: namespaces::Namespaces::default(),
             open_files: open_files::OpenFiles::default(),
             security_modules: tokio::sync::OnceCell::new(),
             metrics: barque_kubelet::recorder::Recorder::default(),
@@ -451,6 +454,7 @@ async fn stop_and_remove(engine: &Engine, uid: &str, grace: Duration) -> Result<
     while since.elapsed() < grace && !running().await?.is_empty() {
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
+    namespaces::lifetime::kill_strays_of(engine, uid).await?;
     engine.clean_up(uid).await
 }
 

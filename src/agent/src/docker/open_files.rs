@@ -53,7 +53,7 @@ fn limit(daemon: &Path) -> Option<u64> {
 }
 
 /// The containerd that dockerd started, or else all in its PID namespace.
-fn containerds(procfs: &Path, daemon: &Path) -> Vec<PathBuf> {
+pub(super) fn containerds(procfs: &Path, daemon: &Path) -> Vec<PathBuf> {
     let depth = |process: &Path| status(process, "NSpid:").map(|pids| pids.split_whitespace().count());
     let (pid, own_depth) = (status(daemon, "Pid:"), depth(daemon));
     let (children, others): (Vec<PathBuf>, Vec<PathBuf>) = fs::read_dir(procfs)

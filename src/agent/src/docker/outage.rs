@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use bollard::Docker;
 use nix::errno::Errno;
+use nix::unistd::Pid;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fencing::ledger::Ledger;
+use crate::threads::aside;
 
 /// Pause before each ping.
 const PING_PERIOD: Duration = Duration::from_secs(3);
@@ -77,21 +79,42 @@ impl Processes {
     }
 }
 
+/// The processes of these containers at this moment.
+pub async fn processes_of(containers: Vec<String>) -> io::Result<Vec<Pid>> {
+    if containers.is_empty() {
+        return Ok(Vec::new());
+    }
+    aside(move || {
+        let mut found = Vec::new();
+        each_process(|pid, cgroups| {
+            if ids(cgroups).any(|id| containers.iter().any(|wanted| wanted == id)) {
+                found.push(pid);
+            }
+        })?;
+        Ok(found)
+    })
+    .await
+}
+
 fn scan() -> io::Result<HashSet<String>> {
     let mut found = HashSet::new();
+    each_process(|_, cgroups| found.extend(ids(cgroups).map(str::to_owned)))?;
+    Ok(found)
+}
+
+/// Calls `visit` with each process and the list of its cgroups.
+fn each_process(mut visit: impl FnMut(Pid, &str)) -> io::Result<()> {
     for entry in std::fs::read_dir("/proc")? {
         let entry = entry?;
-        if !entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit) {
-            continue;
-        }
+        let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
         match std::fs::read(entry.path().join("cgroup")) {
-            Ok(text) => found.extend(ids(&String::from_utf8_lossy(&text)).map(str::to_owned)),
+            Ok(text) => visit(Pid::from_raw(pid), &String::from_utf8_lossy(&text)),
             // The process has just ended.
             Err(error) if matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::ESRCH)) => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Both cgroup drivers put a container's id into the name of its cgroup.

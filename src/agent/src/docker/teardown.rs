@@ -33,6 +33,14 @@ pub async fn remove_containers(socket: &str, cluster_id: &str) -> Result<(), Age
     super::remove_cluster(socket, cluster_id).await
 }
 
+/// Removes the script that the agent has installed for containerd, unless a container still needs it.
+pub async fn remove_shim(socket: &str, data_dir: &Path) -> Result<(), AgentError> {
+    // As the agent knew it. Without the directory there is no record of a script.
+    let Ok(data_dir) = data_dir.canonicalize() else { return Ok(()) };
+    let engine = Engine { docker: engine::connect(socket).await?, data_dir, world: World::system() };
+    super::namespaces::uninstall(&engine).await.map_err(failed(socket))
+}
+
 /// Detaches the Pods' volumes, so that CSI volumes can be attached elsewhere.
 pub fn unmount(data_dir: &Path) -> Result<(), AgentError> {
     volumes::unmount_all(data_dir).map_err(AgentError::file("unmount volumes in", data_dir))?;

@@ -86,6 +86,8 @@ pub struct Shared {
     pub metrics: barque_kubelet::recorder::Recorder,
     /// The node's cgroups.
     pub(super) cgroups: super::cgroups::NodeCgroups,
+    /// Which kind of sandbox new Pods get.
+    pub(super) namespaces: super::namespaces::Namespaces,
     /// Containers' limit of open files.
     pub(super) open_files: super::open_files::OpenFiles,
     /// The engine's security features.

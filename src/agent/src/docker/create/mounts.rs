@@ -69,6 +69,14 @@ fn add(mounts: &mut Vec<Mount>, mount: Mount) {
     mounts.push(mount);
 }
 
+/// Adds a file of the Pod, unless the container has a volume in its place.
+pub(super) fn add_unless_taken(host: &mut HostConfig, mount: Mount) {
+    let mounts = host.mounts.get_or_insert_default();
+    if mounts.iter().all(|other| other.target.as_deref().map(Path::new) != mount.target.as_deref().map(Path::new)) {
+        mounts.push(mount);
+    }
+}
+
 /// The groups that may use the files of a Pod's PersistentVolumes.
 fn volume_groups(desired: &Desired) -> impl Iterator<Item = String> {
     let annotations = desired.volumes.values().filter_map(|volume| volume.metadata.annotations.as_ref());

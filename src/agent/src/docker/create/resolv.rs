@@ -5,7 +5,7 @@ use std::path::Path;
 use barque_dns::ResolvConf;
 use bollard::models::{ContainerCreateBody, Mount};
 
-use super::mounts::bind_file;
+use super::mounts::{add_unless_taken, bind_file};
 use crate::engine::Site;
 
 /// Whether a sandbox on this Docker network needs our file. Docker's own stays on a
@@ -18,10 +18,8 @@ pub fn is_needed(site: &Site, network: &str) -> bool {
 /// Mounts the file, unless the container has a volume in its place.
 pub fn mount(body: &mut ContainerCreateBody, file: &Path) {
     let host = body.host_config.get_or_insert_default();
-    let mounts = host.mounts.get_or_insert_default();
-    if mounts.iter().all(|mount| mount.target.as_deref().map(Path::new) != Some(Path::new(ResolvConf::PATH))) {
-        mounts.push(Mount { read_only: host.readonly_rootfs, ..bind_file(file, ResolvConf::PATH) });
-    }
+    let read_only = host.readonly_rootfs;
+    add_unless_taken(host, Mount { read_only, ..bind_file(file, ResolvConf::PATH) });
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ fn keep_mounted(name: &str, target: &str) -> Mount {
 }
 
 /// What a Pod's machine is called to those within.
-fn nodename(desired: &Desired, cluster_domain: &str) -> Result<String, ConfigError> {
+pub fn nodename(desired: &Desired, cluster_domain: &str) -> Result<String, ConfigError> {
     let (name, domain) = hostname(desired, cluster_domain);
     let Some(domain) = domain.filter(|_| desired.spec().set_hostname_as_fqdn == Some(true)) else { return Ok(name) };
     let full = format!("{name}.{domain}");

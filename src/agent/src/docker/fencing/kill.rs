@@ -17,11 +17,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::sleep;
 
-use super::{RETRY, SLOW_POLL, TICK, aside};
+use super::{RETRY, SLOW_POLL, TICK};
 use crate::docker::DockerRuntime;
+use crate::docker::namespaces::lifetime::kill_strays_of;
 use crate::engine::{Engine, labels, message};
 use crate::fencing::Fencing;
 use crate::fencing::lease::Gate;
+use crate::threads::aside;
 
 /// Between two looks at a cgroup whose processes were killed.
 const CGROUP_POLL: Duration = Duration::from_millis(25);
@@ -172,6 +174,9 @@ async fn kill_containers(engine: &Engine, uid: &str, report: &(impl Fn() + Sync)
         calls.push(end(engine, id, *life));
     }
     join_all(calls).await.into_iter().collect::<Result<(), _>>()?;
+    if found.is_empty() {
+        kill_strays_of(engine, uid).await?;
+    }
     Ok(found.is_empty())
 }
 

@@ -16,8 +16,9 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::DockerRuntime;
+use super::namespaces::lifetime::kill_strays_of;
 use crate::assignments::PodChange;
-use crate::engine::{labels, message};
+use crate::engine::{message, namespaces};
 use crate::fencing::lease::{Intent, Release};
 use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;
@@ -131,7 +132,9 @@ impl DockerRuntime {
         let devices = fencing.lease.lock().pods().get(uid).map(|pod| pod.file_systems.clone()).unwrap_or_default();
         if how == Release::Force {
             let (data_dir, uid) = (self.shared.engine.data_dir.clone(), uid.to_owned());
-            aside(move || volumes::unbind(&data_dir, &uid)).await.map_err(failed)?;
+            // A hold prevents only a new sandbox, so this one must end as a container would have.
+            let unmount = move || namespaces::stop_all(&data_dir, &uid).and_then(|()| volumes::unbind(&data_dir, &uid));
+            aside(unmount).await.map_err(failed)?;
         }
         while fencing.has_permits() {
             sleep(Duration::from_millis(1)).await;
@@ -147,13 +150,10 @@ impl DockerRuntime {
     }
 
     async fn await_containers(&self, uid: &str) -> Result<(), bollard::errors::Error> {
-        loop {
-            let found = self.shared.engine.find(&[(labels::UID, uid)]).await?;
-            if !found.iter().any(|container| container.running) {
-                return Ok(());
-            }
+        while self.shared.engine.is_active(uid).await? {
             sleep(SLOW_POLL).await;
         }
+        kill_strays_of(&self.shared.engine, uid).await
     }
 
     fn report_loss(&self, fencing: &Fencing, uid: &str) {

@@ -9,6 +9,8 @@ use bollard::query_parameters::EventsOptionsBuilder;
 use futures::StreamExt as _;
 
 use super::*;
+use crate::docker::namespaces::lifetime;
+use crate::engine::namespaces::is_mounted;
 use crate::pods::history;
 
 impl Worker {
@@ -79,11 +81,14 @@ impl Worker {
     }
 
     async fn find_dead(&mut self, is_down: bool) {
-        let alive = self.shared.processes.containers().await.unwrap_or_default();
+        let scan = self.shared.processes.containers().await;
+        let alive = scan.clone().unwrap_or_default();
         let running = || self.seen.containers.iter().filter(|record| record.running());
         // An engine in a virtual machine shows no process at all, and may just be slow.
-        let is_certain = is_down || running().any(|it| alive.contains(&it.id) || alive.contains(&it.sandbox));
-        let dead = running().filter(|it| is_certain && !(alive.contains(&it.id) && alive.contains(&it.sandbox)));
+        // One that has passed the trial of mounted namespaces is on this machine.
+        let has_sandbox = |it: &ContainerRecord| is_mounted(&it.sandbox) || alive.contains(&it.sandbox);
+        let is_certain = is_down || (scan.is_some() && running().any(|it| alive.contains(&it.id) || has_sandbox(it)));
+        let dead = running().filter(|it| is_certain && !(alive.contains(&it.id) && has_sandbox(it)));
         // These would have been killed by now, and are no longer probed.
         let condemned =
             running().filter(|it| self.memory.probes.get(&it.id).is_some_and(|probes| probes.failed.is_some()));
@@ -92,10 +97,11 @@ impl Worker {
 }
 
 async fn read(shared: Arc<Shared>, desired: Arc<Desired>, mut known: Observed) -> Result<Observed, Error> {
-    let fresh = match shared.network.get() {
-        Some(network) => network.observe(&desired, &known).await?,
-        None => shared.engine.observe(desired.uid(), &known).await?,
-    };
+    let mut fresh = list(&shared, &desired, &known).await?;
+    let socket = shared.site.read().docker.socket.clone();
+    if lifetime::follow_docker(&shared.engine, socket, &fresh).await? {
+        fresh = list(&shared, &desired, &known).await?;
+    }
     let before = known.clone();
     for record in &mut known.containers {
         if let RunState::Running { started_at } = record.state
@@ -107,8 +113,16 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, mut known: Observed) -
     }
     let now = shared.engine.world.now();
     let mut seen = history::merge(&known, fresh, now);
+    lifetime::kill_strays(lifetime::doubtful_exits(&before, &seen)).await?;
     shared.cgroups.oom_log.mark(&before, &mut seen, || shared.cgroups.pod(&desired), now);
     Ok(seen)
+}
+
+async fn list(shared: &Shared, desired: &Desired, known: &Observed) -> Result<Observed, Error> {
+    match shared.network.get() {
+        Some(network) => network.observe(desired, known).await,
+        None => shared.engine.observe(desired.uid(), known).await,
+    }
 }
 
 /// How a removed container ended, if that is among the recent events the engine keeps.

@@ -11,6 +11,7 @@ use crate::docker::create::{self, Parts};
 use crate::docker::devices;
 use crate::docker::mounts::adapt::adapt;
 use crate::docker::mounts::populate::populate;
+use crate::engine::namespaces::Mounts;
 use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::model::*;
@@ -33,6 +34,11 @@ impl Worker {
         let Some(sandbox) = self.seen.live_sandbox().cloned() else { return Ok(()) };
         let path = kind.field_path(name);
         let engine = self.shared.engine.clone();
+        let namespaces = Mounts::of(&engine.data_dir, &sandbox.id);
+        if namespaces.is_some() && self.shared.namespaces.has_failed() && !self.seen.any_running() {
+            // The engine has changed. The next sandbox is a container.
+            return engine.kill(&sandbox.id, "SIGKILL").await;
+        }
         let Some(present) = self.image_for(desired, container, &path).await else { return Ok(()) };
         if self.only_describe(desired, container, &present.id).await? {
             return Ok(());
@@ -125,14 +131,18 @@ impl Worker {
         // The tag may move to another image than the one that was checked.
         body.image = Some(present.id.clone());
         body.user = body.user.take().or_else(|| named_user.map(str::to_owned));
-        let inspected = engine.docker.inspect_container(&sandbox.id, None).await?;
-        let (sandbox_config, label) = (inspected.host_config, inspected.process_label.unwrap_or_default());
+        let (network, label) = if namespaces.is_some() {
+            ("none".to_owned(), String::new())
+        } else {
+            let inspected = engine.docker.inspect_container(&sandbox.id, None).await?;
+            let network = inspected.host_config.and_then(|config| config.network_mode);
+            (network.unwrap_or_default(), inspected.process_label.unwrap_or_default())
+        };
         if let Err(problem) = self.confine(desired, container, &path, &label, &mut body).await {
             self.start_failed(desired, &path, name, "CreateContainerError", problem);
             return Ok(());
         }
-        if create::resolv::is_needed(&site, &sandbox_config.and_then(|config| config.network_mode).unwrap_or_default())
-        {
+        if create::resolv::is_needed(&site, &network) {
             match resolv::prepare(&engine.data_dir, &site.cluster_dns, &site.cluster_domain, desired, &sandbox.id).await
             {
                 Ok((file, warnings)) => {
@@ -154,6 +164,12 @@ impl Worker {
         }
         devices::apply(&grants, body.host_config.get_or_insert_default());
         self.mount_anonymous_volumes(desired, container, &path, &mut body).await?;
+        if let Some(mounts) = &namespaces
+            && let Err(problem) = self.join_namespaces(desired, mounts, &mut body).await
+        {
+            self.start_failed(desired, &path, name, "CreateContainerError", problem);
+            return Ok(());
+        }
         let id = match self.create(desired, name, restarts, body).await {
             Ok(id) => id,
             Err(error) => {
