@@ -200,9 +200,19 @@ pub async fn examine(
         let is_encrypted =
             barque_agent::stored_topology(&node.data_dir).is_some_and(|it| it.settings.encryption().is_some());
         report.findings.push(wireguard::check(is_encrypted).await);
+        report.findings.extend(sandbox(&node.data_dir));
     }
     report.findings.extend(in_cluster(installed, target.server).await);
     Ok(report)
+}
+
+/// Either kind works. `None` until an agent has chosen one.
+fn sandbox(data_dir: &Path) -> Option<Finding> {
+    match barque_agent::docker::stored_sandbox_kind(data_dir) {
+        Ok(kind) => Some(Finding::ok("sandbox", format!("new sandboxes are {kind}"))),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        Err(error) => Some(Finding::warn("sandbox", format!("cannot read the agent's choice: {error}"), "see its log")),
+    }
 }
 
 /// Of a node or witness. The check of its service reports a file that cannot be read.

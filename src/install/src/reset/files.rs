@@ -55,6 +55,7 @@ pub const NODE_STATE: &[&str] = &[
     "master-ids.json",
     SAVED_MASTERS,
     "mount-probe",
+    "namespaces",
     "network",
     "pid",
     "pods",

@@ -359,6 +359,9 @@ impl Plan {
                 self.unless_forced(barque_network::remove_cluster(&cluster).await.map_err(Error::from))?;
             }
         }
+        if removed {
+            self.unless_forced(teardown::remove_shim(socket, &node.data_dir).await.map_err(Error::from))?;
+        }
         self.unless_forced(teardown::unmount(&node.data_dir).map_err(Error::from))?;
         // Containers that may still run must stay fenced.
         if removed && let Err(error) = barque_watchdog::disarm(&node.data_dir) {
