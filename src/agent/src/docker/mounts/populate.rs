@@ -25,7 +25,7 @@ use tokio::sync::Mutex;
 
 use super::support::Support;
 use crate::docker::{anonymous_volumes, create};
-use crate::engine::{Engine, is_status, labels, message};
+use crate::engine::{Engine, is_status, message};
 use crate::node::line_of;
 use crate::pods::compose;
 use crate::pods::env::{ConfigError, Environment};

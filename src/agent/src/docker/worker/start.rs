@@ -35,8 +35,12 @@ impl Worker {
         let path = kind.field_path(name);
         let engine = self.shared.engine.clone();
         let namespaces = Mounts::of(&engine.data_dir, &sandbox.id);
-        if namespaces.is_some() && self.shared.namespaces.has_failed() && !self.seen.any_running() {
-            // The engine has changed. The next sandbox is a container.
+        if namespaces.is_some()
+            && self.shared.namespaces.has_failed()
+            && !self.seen.any_running()
+            && !desired.unconfirmed
+        {
+            // The engine has changed. The next sandbox is a container, but a held Pod would get none.
             return engine.kill(&sandbox.id, "SIGKILL").await;
         }
         let Some(present) = self.image_for(desired, container, &path).await else { return Ok(()) };
