@@ -69,7 +69,7 @@ ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
 export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
 # AWS-LC compiles its CPU jitter source unoptimized, and each process would spend 30 ms in it. Debug builds take the kernel's entropy only.
 export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(filter dev,$(PROFILE)),1,0)
-DOCKER_CURRENT := $(HOME)/.cache/barque/docker-current
+DOCKER_CURRENT := $(BARQUE_CLIENTS)/docker-current
 MACHINES := $(HOME)/.cache/barque/machines
 DRILL := $(HOME)/.cache/barque/drill
 PROCESS_FAULTS := kill-leader,kill-follower,pause-leader,pause-follower,slow-leader,slow-follower,stop-leader,transfer
@@ -143,7 +143,7 @@ dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters
 ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
 	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
-clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, the image of Traefik
+clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, a current Docker, the image of Traefik
 	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
@@ -160,7 +160,7 @@ export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cor
 # Unless you have a wrapper of your own.
 TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(filter dev,$(PROFILE)),$(CURDIR)/tests/tools/unoptimized-tests.sh))
 
-MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address
+MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address node::namespaces::
 
 # Runs the tests that nextest's arguments (1) select, with further environment variables (2).
 define nextest
@@ -220,9 +220,9 @@ test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
-test-docker-current: ## Run the node and agent tests on Debian sid's Docker with the containerd image store, as root
+test-docker-current: ## Run the node, network, fencing and agent tests on Debian sid's Docker with the containerd image store, as root
 	sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
-	$(MAKE) test ARGS="-E 'package(barque-tests) & test(/^node::/)'"
+	$(MAKE) test ARGS="-E 'package(barque-tests) & (test(/^node::/) | test(/^network::/))'"
 	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --disable ingress --base-port 25443 --run \
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
 

@@ -107,6 +107,8 @@ pub struct Plan {
     pub environment: Vec<(&'static str, &'static str)>,
     /// Whether the hosts have [data disks](Bed::start_with_data_disks), which disk faults need.
     pub data_disks: bool,
+    /// Whether the hosts run [`tools::DOCKER`]. Not with data disks or systemd.
+    pub current_docker: bool,
 }
 
 impl Plan {
@@ -176,7 +178,7 @@ impl Hosts {
     }
 
     async fn boot(plan: Plan, with_systemd: bool) -> Option<Self> {
-        if !available().await {
+        if !available().await || (plan.current_docker && !tools::DOCKER.available()) {
             return None;
         }
         if plan.data_disks
@@ -193,6 +195,7 @@ impl Hosts {
         let bed = match (plan.data_disks, with_systemd) {
             (true, _) => Bed::start_with_data_disks(options, with_systemd),
             (false, true) => Bed::start_with_systemd(options),
+            (false, false) if plan.current_docker => Bed::start_with_dockerd(options, tools::DOCKER.path()),
             (false, false) => Bed::start(options),
         };
         let bed = bed.expect("the hosts boot");

@@ -23,6 +23,8 @@ pub const ARGOCD: Tool = Tool { name: "argocd", file: "argocd/bin/argocd" };
 pub const CNI_PLUGINS: Tool = Tool { name: "containernetworking-plugins", file: "/usr/lib/cni/ptp" };
 /// curl.
 pub const CURL: Tool = Tool { name: "curl", file: "/usr/bin/curl" };
+/// A current `dockerd`, with the containerd image store.
+pub const DOCKER: Tool = Tool { name: "docker-current", file: "docker-current/bin/dockerd" };
 /// faketime.
 pub const FAKETIME: Tool = Tool { name: "faketime", file: "/usr/bin/faketime" };
 /// HAProxy.

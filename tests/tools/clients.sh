@@ -9,7 +9,7 @@ mkdir -p "$1"
 clients=$(cd "$1" && pwd)
 shift
 [ $# -gt 0 ] || set -- curl openssl systemd containernetworking-plugins e2fsprogs faketime haproxy rpm perf browser \
-  kubectl kubectl-next python tofu argocd rclone minio weed nginx promtool prometheus registry knot pebble traefik
+  kubectl kubectl-next python tofu argocd rclone minio weed nginx promtool prometheus registry knot pebble traefik docker-current
 
 failed() {
   if [ -n "${CI:-}" ]; then
@@ -106,6 +106,7 @@ fetch() {
     registry) unpack registry usr/bin/docker-registry --version docker-registry ;;
     pebble) unpack pebble usr/bin/pebble -h pebble ;;
     traefik) lacks_hosts || sh "$tools/traefik-image.sh" "$clients" >/dev/null ;;
+    docker-current) lacks_hosts || sh "$tools/docker-current.sh" "$clients/docker-current" ;;
     postgresql) lacks_hosts || { packages mmdebstrap && sh "$tools/postgresql-image.sh" >/dev/null; } ;;
     *) echo "error: there is no tool called $1" >&2; exit 2 ;;
   esac

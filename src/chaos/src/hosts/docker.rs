@@ -1,5 +1,6 @@
 //! A host's own Docker engine, and how images get there without a registry.
 
+use std::ffi::OsString;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use super::{BedError, Host};
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 const LOAD_TIMEOUT: Duration = Duration::from_hours(1);
+/// First in the engine's `PATH`, so that an agent installs its shim there. `/usr/local` is the machine's.
+const SHIMS: &str = "/run/shims";
 
 /// The engine's program: `$BARQUE_DOCKERD`, or `dockerd`.
 pub fn program() -> PathBuf {
@@ -21,21 +24,22 @@ pub fn program() -> PathBuf {
 }
 
 /// Starts the engine and waits until it answers. Its containers go below `cgroup`.
-pub fn start(host: &Host, disk: &Path, cgroup: &str) -> Result<(), BedError> {
+pub fn start(program: &Path, host: &Host, disk: &Path, cgroup: &str) -> Result<(), BedError> {
     // An own file also keeps the machine's daemon.json out. A host has no systemd.
     let (config, log) = (disk.join("daemon.json"), disk.join("dockerd.log"));
     let settings = format!(r#"{{"cgroup-parent": "{cgroup}", "exec-opts": ["native.cgroupdriver=cgroupfs"]}}"#);
     std::fs::write(&config, settings).map_err(BedError::io(&config))?;
-    let program = program();
-    let mut dockerd = Command::new(&program);
+    let mut dockerd = Command::new(program);
     dockerd.arg("--config-file").arg(config);
+    let mut path = OsString::from(SHIMS);
     // Another engine comes with its own containerd.
     if let Some(directory) = program.parent().filter(|directory| directory.is_absolute()) {
-        let mut path = directory.as_os_str().to_owned();
         path.push(":");
-        path.push(std::env::var_os("PATH").unwrap_or_default());
-        dockerd.env("PATH", path);
+        path.push(directory);
     }
+    path.push(":");
+    path.push(std::env::var_os("PATH").unwrap_or_default());
+    dockerd.env("PATH", path);
     let pid = host.spawn(&dockerd, &log)?;
     if wait_until(START_TIMEOUT, || !host.runs(pid) || ping(host).unwrap_or(false)) && host.runs(pid) {
         return Ok(());

@@ -16,6 +16,8 @@ cat /proc/sys/kernel/random/uuid >/run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 # See watchdog.rs.
 mkfifo -m 600 /run/watchdog
+# See docker.rs.
+mkdir /run/shims
 
 # Overlays, so that not even a mount point is created on the machine.
 private="/etc /var/lib" layers=/run/overlay

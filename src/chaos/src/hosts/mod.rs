@@ -109,6 +109,8 @@ pub struct Bed {
     with_systemd: bool,
     with_data_disks: bool,
     watchdog_timeout: Duration,
+    /// The engine of hosts without systemd.
+    dockerd: PathBuf,
 }
 
 impl Bed {
@@ -138,18 +140,23 @@ impl Bed {
 
     /// Creates the switch and boots all hosts.
     pub fn start(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, false, false, WATCHDOG_TIMEOUT)
+        Self::create(options, false, false, WATCHDOG_TIMEOUT, docker::program())
+    }
+
+    /// As [`Bed::start`], with this program as the hosts' `dockerd`.
+    pub fn start_with_dockerd(options: BedOptions, dockerd: PathBuf) -> Result<Self, BedError> {
+        Self::create(options, false, false, WATCHDOG_TIMEOUT, dockerd)
     }
 
     /// As [`Bed::start`], with another timeout than [`WATCHDOG_TIMEOUT`].
     pub fn start_with_watchdog_timeout(options: BedOptions, timeout: Duration) -> Result<Self, BedError> {
-        Self::create(options, false, false, timeout)
+        Self::create(options, false, false, timeout, docker::program())
     }
 
     /// As [`Bed::start`], with [`SYSTEMD`] as each host's first process. All of `/etc`, `/var`
     /// and `/usr/local` is then the host's own, and is kept over a reboot.
     pub fn start_with_systemd(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, true, false, WATCHDOG_TIMEOUT)
+        Self::create(options, true, false, WATCHDOG_TIMEOUT, docker::program())
     }
 
     /// As [`Bed::start`] or [`Bed::start_with_systemd`], for disk faults: the data directories of the master, the
@@ -157,7 +164,7 @@ impl Bed {
     /// finds their files with [`Host::path`], and not in [`Bed::disk`].
     pub fn start_with_data_disks(options: BedOptions, with_systemd: bool) -> Result<Self, BedError> {
         Self::check_data_disks()?;
-        Self::create(options, with_systemd, true, WATCHDOG_TIMEOUT)
+        Self::create(options, with_systemd, true, WATCHDOG_TIMEOUT, docker::program())
     }
 
     fn create(
@@ -165,6 +172,7 @@ impl Bed {
         with_systemd: bool,
         with_data_disks: bool,
         watchdog_timeout: Duration,
+        dockerd: PathBuf,
     ) -> Result<Self, BedError> {
         let ports = addresses::assign(&options.hosts, options.routed)?;
         Self::check(options.hosts.iter().any(|host| host.docker))?;
@@ -198,6 +206,7 @@ impl Bed {
             with_systemd,
             with_data_disks,
             watchdog_timeout,
+            dockerd,
         };
         std::thread::scope(|scope| {
             let bed = &bed;
@@ -295,7 +304,7 @@ impl Bed {
         if self.with_systemd {
             systemd::wait_for_boot(&host, &disk)?;
         } else if slot.spec.docker {
-            docker::start(&host, &disk, &format!("/{}/{name}", self.cgroup))?;
+            docker::start(&self.dockerd, &host, &disk, &format!("/{}/{name}", self.cgroup))?;
         }
         *running = Some(init);
         let (power, status) = (Arc::downgrade(&slot.init), Arc::clone(&slot.watchdog));
@@ -309,7 +318,7 @@ impl Bed {
         if self.with_systemd {
             return process::output(self.host(name)?.command("systemctl").args(["start", "docker"]), "").map(drop);
         }
-        docker::start(&self.host(name)?, &self.disk(name)?, &format!("/{}/{name}", self.cgroup))
+        docker::start(&self.dockerd, &self.host(name)?, &self.disk(name)?, &format!("/{}/{name}", self.cgroup))
     }
 
     /// Cuts a host's power: its processes and kernel state are lost, its disk stays.
