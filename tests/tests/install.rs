@@ -11,6 +11,7 @@ use barque_tests::site::{KUBECTL, Site, assert_has};
 const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print $2, $4}'; ip route; ls /sys/class/net
     find /etc/systemd/system /etc/barque /etc/barque-agent /var/lib/barque /var/lib/barque-agent ! -type d
     find /etc -path '/etc/needrestart/*' -name 'barque*'
+    find /usr/local/sbin /usr/local/bin -name 'containerd-shim-barque*'
     { nft list tables; iptables -S; ip6tables -S; cat /proc/[0-9]*/comm; } | sed -n /barque/p
     awk '$2 ~ /^.var.lib.(barque|kubelet)/ {print $2}' /proc/mounts";
 
@@ -64,6 +65,7 @@ async fn only_choices_are_written(site: &Site) {
     assert_eq!(master["podNetworks"], json!({"backend": "vxlan", "clusterCidrs": ["10.244.0.0/16"]}));
     assert_eq!(master["services"], json!({"clusterIpRange": "10.96.0.0/16"}));
     let node = site.config("h2", "/etc/barque-agent/agent.yaml").await;
+    assert_eq!(node["mountNamespaces"], true);
     for default in [&master["timings"], &master["admission"], &node["maxPods"], &node["runtime"]] {
         assert_eq!(default, &Value::Null);
     }

@@ -589,7 +589,9 @@ async fn nodes_join_by_token_or_by_approval() {
     assert!(refused.contains("the token is for a node"), "{refused}");
     let (said, config) = join("worker-1.example.com", token).await.unwrap();
     assert!(said.contains("worker-1.example.com joins as a node"), "{said}");
-    let _first = Server::start_as("agent", &["--config", &config], cluster.scratch().join("worker-1.log"));
+    // It would be installed in this machine's /usr/local.
+    let no_shim = "--set=mountNamespaces=false";
+    let _first = Server::start_as("agent", &["--config", &config, no_shim], cluster.scratch().join("worker-1.log"));
     cluster.await_nodes(1).await;
     let node = cluster.client().get("/api/v1/nodes/worker-1.example.com").await.unwrap().expect(200).json();
     assert_eq!(node["metadata"]["labels"]["topology.kubernetes.io/zone"], "z", "{node:#}");
@@ -619,7 +621,7 @@ async fn nodes_join_by_token_or_by_approval() {
     let (joined, ()) = tokio::join!(join("worker-2", token.clone()), answer("Approved", "worker-2"));
     let (said, config) = joined.unwrap();
     assert!(said.contains("is waiting for approval: kubectl certificate approve node-worker-2-"), "{said}");
-    let _second = Server::start_as("agent", &["--config", &config], cluster.scratch().join("worker-2.log"));
+    let _second = Server::start_as("agent", &["--config", &config, no_shim], cluster.scratch().join("worker-2.log"));
     cluster.await_nodes(2).await;
     let (refused, ()) = tokio::join!(join("worker-3", token), answer("Denied", "worker-3"));
     let refused = refused.unwrap_err();

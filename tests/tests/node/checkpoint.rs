@@ -146,7 +146,8 @@ async fn prune_and_agent_restart_without_masters(node: &Node) {
 
 async fn sandbox_loss(node: &Node) {
     let pods = Pods::start(node, "sandbox").await;
-    node.sh(&format!("docker rm -f {}", PHASES.map(|phase| ids(&pods.name(phase), "POD")).join(" "))).await.ok();
+    let containers = PHASES.map(|phase| ids(&pods.name(phase), "POD")).join(" ");
+    node.sh(&format!("echo {containers} | xargs -r docker rm -f; {}", end_namespaces("*"))).await.ok();
     pods.finish("Failed").await;
 }
 

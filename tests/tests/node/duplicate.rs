@@ -50,11 +50,11 @@ async fn a_copy_runs_nothing_until_its_original_is_declared_off() {
     assert!(hosts.log("h3", Daemon::Agent).contains("claims to be it too"));
     assert!(hosts.barque("h3", &["doctor"]).await.stdout.contains("another one is h2"));
     assert_eq!(hosts.sh("h2", RUNNING).await.ok(), original);
-    assert_eq!(hosts.sh("h3", "docker ps --all --quiet").await.ok(), "");
+    assert_eq!(hosts.sh("h3", "docker ps --all --quiet --filter label=barque.io/uid").await.ok(), "");
 
     hosts.bed().power_off("h2").unwrap();
     reports("may still run Pods that must be unique").await;
-    assert_eq!(hosts.sh("h3", "docker ps --all --quiet").await.ok(), "");
+    assert_eq!(hosts.sh("h3", "docker ps --all --quiet --filter label=barque.io/uid").await.ok(), "");
     kubectl.ok(&format!("taint node h2 {OUT_OF_SERVICE}=:NoExecute")).await;
     eventually_by_command("the copy is the node", || async {
         let addresses = hosts.get("/api/v1/nodes/h2").await?["status"]["addresses"].to_string();

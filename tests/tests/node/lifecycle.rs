@@ -83,7 +83,7 @@ async fn a_forced_deletion_does_not_wait(node: &Node) {
 
 /// Keeps out lists of containers that look up an image for each Pod.
 async fn a_sandbox_is_created_by_image_id(node: &Node) {
-    node.run(&pod("by-id", IDLE, json!({}), json!({}))).await;
+    node.run(&pod("by-id", IDLE, json!({"shareProcessNamespace": true}), json!({}))).await;
     let sandbox = "$(docker ps -q -f label=barque.io/pod=by-id -f label=barque.io/container=POD)";
     let format = r#"{{eq .Image .Config.Image}} {{index .Config.Labels "barque.io/image"}}"#;
     assert_eq!(node.sh(&format!("docker inspect -f '{format}' {sandbox}")).await.ok(), "true barque/pause:1\n");

@@ -10,6 +10,7 @@ mod hugepages;
 mod images;
 mod lifecycle;
 mod monitoring;
+mod namespaces;
 mod node_local;
 mod pressure;
 mod surroundings;
@@ -39,6 +40,11 @@ fn pod(name: &str, script: &str, spec: Value, container: Value) -> Value {
 /// A container that runs a shell script.
 fn container(name: &str, script: &str) -> Value {
     json!({"name": name, "image": docker::IMAGE, "command": ["sh", "-c", script]})
+}
+
+/// A shell command that ends the mounted namespaces of Pods, if they have any. `uid` may be a pattern.
+fn end_namespaces(uid: &str) -> String {
+    format!("for file in /var/lib/barque-agent/pods/{uid}/sandboxes/*/net; do umount $file || ! mountpoint $file; done")
 }
 
 /// A condition of a Pod or Node, or null.

@@ -190,6 +190,7 @@ async fn updates_and_restarts_change_neither_modes_nor_memory(node: &Node) {
     ))
     .await
     .ok();
+    node.sh(&super::end_namespaces(running["metadata"]["uid"].as_str().unwrap())).await.ok();
     // As after a reboot, the claim is no longer published.
     let volumes = format!("{}/volumes", published(&running));
     node.sh(&format!("umount {volumes}/kubernetes.io~local-volume/*")).await.ok();

@@ -118,7 +118,7 @@ def reset(machine: Machine) -> None:
     """Resets a machine, and checks that only the package and the tests' own files remain."""
     expect_in("barque reset", machine.run("barque reset --yes --delete-volumes"), "This machine is reset.")
     left = machine.run("""set +e
-        find /etc /run /var/lib /var/log /sys/fs/cgroup -ignore_readdir_race \\
+        find /etc /run /usr/local/sbin /var/lib /var/log /sys/fs/cgroup -ignore_readdir_race \\
           \\( -path /var/lib/dpkg -o -path /var/lib/docker -o -path '/etc/systemd/system/barque*.service.d' \\) -prune -o \\
           \\( -ipath '*barque*' -o -path '*kubepods*' -o -path '/var/lib/kubelet/*' -o -path '/var/log/pods/*' \\
             -o -path '/var/log/containers/*' \\) -print
