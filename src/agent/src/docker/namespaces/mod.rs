@@ -40,6 +40,8 @@ struct Verdict {
     daemon: Option<Daemon>,
     at: Instant,
     passed: Option<Passed>,
+    /// The trial has failed, and not because the machine was busy.
+    is_refusal: bool,
     text: String,
 }
 
@@ -61,7 +63,7 @@ impl Namespaces {
     pub fn has_failed(&self) -> bool {
         self.verdict
             .try_lock()
-            .is_ok_and(|verdict| verdict.as_ref().is_some_and(|it| it.daemon.is_some() && it.passed.is_none()))
+            .is_ok_and(|verdict| verdict.as_ref().is_some_and(|it| it.is_refusal))
     }
 
     async fn judge(&self, host: Host<'_>, retry_after: Duration) -> Option<Passed> {
@@ -88,8 +90,9 @@ impl Namespaces {
         if verdict.as_ref().is_none_or(|known| known.text != text) {
             publish(&host.engine.data_dir, &text).await;
         }
+        let is_refusal = daemon.is_some() && !matches!(result, Ok(_) | Err(Obstacle::Timeout));
         let passed = result.ok();
-        *verdict = Some(Verdict { daemon, at: Instant::now(), passed: passed.clone(), text });
+        *verdict = Some(Verdict { daemon, at: Instant::now(), passed: passed.clone(), is_refusal, text });
         passed
     }
 }
