@@ -9,7 +9,11 @@ mkdir -p "$1"
 target=$(cd "$1" && pwd)
 [ ! -x "$target/bin/dockerd" ] || exit 0
 sh "$(dirname "$0")/unpack-debian.sh" "$target" docker.io/sid containerd/trixie
-"$target/usr/sbin/dockerd" --version
+if ! "$target/usr/sbin/dockerd" --version; then
+  echo "warning: sid's Docker needs newer libraries than this system has; taking trixie's" >&2
+  sh "$(dirname "$0")/unpack-debian.sh" "$target" docker.io/trixie
+  "$target/usr/sbin/dockerd" --version
+fi
 "$target/usr/bin/containerd" --version
 
 cat >"$target/dockerd" <<'SCRIPT'
