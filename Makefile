@@ -78,7 +78,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -409,6 +409,12 @@ bench-shipping: build clients ## Measure a one-line change against Docker Compos
 	@$(call need,curl jq)
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) COMPOSE='$(COMPOSE)' $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --zones a,b,c --disable ingress --base-port 26443 \
 	  --run 'bash $(CURDIR)/benches/shipping.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
+
+bench-idle: build clients ## Count the wake-ups and system calls of an idle cluster, as root (ARGS="SECONDS")
+	@$(call need,linux-perf procps)
+	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --disable ingress --base-port 26443 \
+	  --run 'bash $(CURDIR)/benches/idle.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
 
 instructions: packages ## Count the instructions of the hot paths, and compare them with the baseline (ARGS="--accept" updates it)
 	@$(call need,valgrind)
