@@ -9,8 +9,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-
+use crate::reachability::connect_and_reset;
 use crate::records::{Peer, PeerState};
 use crate::topology::{Plan, Topology, gateway};
 
@@ -106,11 +105,11 @@ impl Prober {
 }
 
 async fn probe(peer: &Peer, gateway: IpAddr) -> (&Peer, Outcome) {
-    let connect = |address: IpAddr| tokio::time::timeout(TIMEOUT, TcpStream::connect((address, PROBE_PORT)));
+    let connect = |address: IpAddr| tokio::time::timeout(TIMEOUT, connect_and_reset((address, PROBE_PORT).into()));
     let outcome = match connect(gateway).await {
-        Ok(Ok(_)) => Outcome::Answered,
+        Ok(Ok(())) => Outcome::Answered,
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Outcome::Answered,
-        _ if !peer.dial_out && matches!(connect(peer.address).await, Ok(Ok(_))) => Outcome::OnlyOutside,
+        _ if !peer.dial_out && matches!(connect(peer.address).await, Ok(Ok(()))) => Outcome::OnlyOutside,
         _ => Outcome::Silent,
     };
     (peer, outcome)

@@ -5,12 +5,13 @@
 //! ran, so a stall on this side does not look like silence on the other.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
+use socket2::SockRef;
+use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -26,16 +27,22 @@ const PROBES_PER_TICK: usize = 32;
 pub(crate) const CLOSED_PORT: u16 = 9;
 const CLOSED_PORT_DELAY: Duration = Duration::from_millis(200);
 
+/// Connects, and resets the connection instead of acknowledging it, as HAProxy's TCP checks do.
+/// The listening process is not woken, and no socket stays in `TIME_WAIT`.
+pub(crate) async fn connect_and_reset(address: SocketAddr) -> io::Result<()> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Both options only save work.
+    let _ = SockRef::from(&socket).set_tcp_quickack(false);
+    let _ = socket.connect(address).await?.set_zero_linger();
+    Ok(())
+}
+
 /// Whether the kernel at an address answers in time. A local error, such as a lack
 /// of file descriptors, is not held against it.
 pub async fn answers(address: SocketAddr, limit: Duration) -> bool {
     let connect = |port: u16| async move {
-        match TcpStream::connect((address.ip(), port)).await {
-            // A reset leaves no socket in TIME_WAIT.
-            Ok(stream) => {
-                let _ = stream.set_zero_linger();
-                true
-            }
+        match connect_and_reset(SocketAddr::new(address.ip(), port)).await {
+            Ok(()) => true,
             Err(error) => !matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
         }
     };
@@ -179,8 +186,6 @@ impl Detector {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpSocket;
-
     use super::*;
 
     fn detector(machines: u16) -> Detector {
@@ -230,7 +235,9 @@ mod tests {
         let address = socket.local_addr().unwrap();
         assert!(answers(address, Duration::from_mins(1)).await);
         let _never_accepts = socket.listen(1).unwrap();
+        // Probes do not fill the backlog, but other clients do.
         for _ in 0..4 {
+            let _ = timeout(TICK, tokio::net::TcpStream::connect(address)).await;
             assert!(answers(address, Duration::from_mins(1)).await);
         }
     }
