@@ -46,6 +46,8 @@ pub struct Firewall {
     /// Whether the kernel has what was last committed.
     installed: bool,
     retry_at: Instant,
+    iptables: iptables::Rules,
+    ip6tables: iptables::Rules,
     iptables_failures: u32,
     generation: Generation,
     /// The generation if nobody else has changed any table since ours was verified.
@@ -71,6 +73,8 @@ impl Firewall {
             ruleset: Ruleset::default(),
             installed: false,
             retry_at: Instant::now(),
+            iptables: iptables::Rules::new("iptables"),
+            ip6tables: iptables::Rules::new("ip6tables"),
             iptables_failures: 0,
             generation: Generation::open(),
             expected: None,
@@ -237,9 +241,10 @@ impl Firewall {
     /// Adds or restores the rules in iptables. Only lasting failure is an error, and
     /// only for the Pod network: Pods on a Docker network work without them.
     pub async fn open_iptables(&mut self) -> Result<(), NetworkError> {
-        let mut result = iptables::ensure("iptables").await;
+        let generation = self.generation.read();
+        let mut result = self.iptables.ensure(generation).await;
         if self.reserved().iter().any(|range| range.addr().is_ipv6()) {
-            result = result.and(iptables::ensure("ip6tables").await);
+            result = result.and(self.ip6tables.ensure(generation).await);
         }
         self.iptables_failures = if result.is_ok() { 0 } else { self.iptables_failures.saturating_add(1) };
         if let (Err(error), 1) = (&result, self.iptables_failures) {

@@ -2,8 +2,10 @@
 //! Pod traffic, so that Pods are not left open if that table is deleted.
 
 use std::process::Command;
+use std::time::Duration;
 
 use nix::errno::Errno;
+use tokio::time::Instant;
 
 use super::program;
 use crate::NetworkError;
@@ -13,6 +15,8 @@ use crate::topology::POD_PREFIX;
 const COMMENT: &str = "-m comment --comment barque -j";
 /// Rules that end a chain. ufw logs and rejects in chains that begin with its `after` ones.
 const ENDS: [&str; 5] = ["-j RETURN", "-j DROP", "-j REJECT", "-j ufw-after-", "-j ufw6-after-"];
+/// The program may be switched to the other backend while the agent runs.
+const BACKEND_TTL: Duration = Duration::from_mins(1);
 
 async fn run(program: &str, arguments: &str) -> Result<String, NetworkError> {
     program::run(Command::new(program).args(["-w", "5"]).args(arguments.split(' ')), "").await
@@ -38,8 +42,39 @@ fn missing(listing: &str) -> Vec<String> {
     absent.map(insert).collect()
 }
 
-/// Adds the rules that are missing. A host without the program needs none.
-pub async fn ensure(program: &str) -> Result<(), NetworkError> {
+/// The rules of `iptables` or `ip6tables`.
+#[derive(Debug)]
+pub struct Rules {
+    program: &'static str,
+    /// Whether the program is known to use nftables. The legacy backend has no generation.
+    uses_nftables: bool,
+    backend_check_at: Instant,
+    /// The generation of nftables before the last successful check.
+    verified: Option<u32>,
+}
+
+impl Rules {
+    pub fn new(program: &'static str) -> Self {
+        Self { program, uses_nftables: false, backend_check_at: Instant::now(), verified: None }
+    }
+
+    /// Adds the rules that are missing, unless the `generation` of nftables shows that nothing has changed.
+    pub async fn ensure(&mut self, generation: Option<u32>) -> Result<(), NetworkError> {
+        if Instant::now() >= self.backend_check_at {
+            self.uses_nftables = run(self.program, "-V").await.is_ok_and(|version| version.contains("nf_tables"));
+            self.backend_check_at = Instant::now() + BACKEND_TTL;
+        }
+        let generation = generation.filter(|_| self.uses_nftables);
+        if generation.is_none() || generation != self.verified {
+            add_missing(self.program).await?;
+            self.verified = generation;
+        }
+        Ok(())
+    }
+}
+
+/// A host without the program needs no rules.
+async fn add_missing(program: &str) -> Result<(), NetworkError> {
     let listing = match run(program, "-S").await {
         Err(error) if error.is(Errno::ENOENT) => return Ok(()),
         listing => listing?,
@@ -64,6 +99,18 @@ pub async fn remove() -> Result<(), NetworkError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Each run of `false` shows as an error.
+    #[tokio::test]
+    async fn only_an_unchanged_generation_of_nftables_spares_the_listing() {
+        let cases = [(true, Some(7), false), (true, Some(8), true), (true, None, true), (false, Some(7), true)];
+        for (uses_nftables, generation, lists) in cases {
+            let backend_check_at = Instant::now() + BACKEND_TTL;
+            let mut rules = Rules { program: "false", uses_nftables, backend_check_at, verified: Some(7) };
+            assert_eq!(rules.ensure(generation).await.is_err(), lists);
+            assert_eq!(rules.ensure(generation).await.is_err(), lists, "a failure verifies nothing");
+        }
+    }
 
     #[test]
     fn the_rules_follow_the_administrators_and_precede_the_end_of_the_chain() {
