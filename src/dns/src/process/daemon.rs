@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -92,16 +93,22 @@ fn take_control(directory: &Path) -> io::Result<(UnixListener, FileId)> {
 
 impl Daemon {
     /// Starts draining when the control socket is another process's, and returns when there is none.
+    ///
+    /// A blocking thread wakes once for each check, where a timer of the runtime takes three wake-ups.
     async fn watch_ownership(&self, own: FileId) {
-        loop {
-            match FileId::of(self.directory.join(SOCKET)) {
-                Ok(current) if current != own => self.drain.cancel(),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return,
-                // A failing disk is no reason to stop answering.
-                _ => {}
+        let (socket, drain) = (self.directory.join(SOCKET), self.drain.clone());
+        let (_running, cancelled) = mpsc::channel::<()>();
+        let poll = move || {
+            while cancelled.recv_timeout(OWNERSHIP_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                match FileId::of(&socket) {
+                    Ok(current) if current != own => drain.cancel(),
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+                    // A failing disk is no reason to stop answering.
+                    _ => {}
+                }
             }
-            sleep(OWNERSHIP_INTERVAL).await;
-        }
+        };
+        spawn_blocking(poll).await.expect("the check does not panic");
     }
 
     async fn accept(self: &Arc<Self>, listener: UnixListener) {
