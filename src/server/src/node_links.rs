@@ -18,14 +18,15 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Channel;
 use tracing::warn;
 
-/// How often the relay learns who leads, and Raft the state of the links.
-const REPORT_PERIOD: Duration = Duration::from_millis(250);
+/// The relay learns who leads, and Raft the state of the links, with each round of probes, which saves a timer.
+/// This is a little longer than a round, and applies until a starting master begins to probe.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(275);
 /// For connecting to another master, and for a whole indirect probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Older channels are replaced: members and certificates change, and a connection may hang after a partition.
@@ -57,7 +58,7 @@ async fn report(
     leader: watch::Sender<Option<String>>,
 ) {
     loop {
-        sleep(REPORT_PERIOD).await;
+        let _ = timeout(ROUND_TIMEOUT, machines.next_round()).await;
         let status = store.status();
         let leading = status.members.iter().find(|it| it.connected && Some(it.member.id) == status.leader);
         let address = leading.map(|it| it.member.address.clone());

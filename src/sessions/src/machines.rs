@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::options::SessionOptions;
@@ -68,6 +69,7 @@ pub struct MachineMonitor {
     /// Where machines are probed, each with the external address that is probed along with it.
     addresses: Mutex<BTreeMap<SocketAddr, Option<SocketAddr>>>,
     reach: Mutex<Reach>,
+    round_ended: Notify,
 }
 
 impl MachineMonitor {
@@ -79,6 +81,7 @@ impl MachineMonitor {
             indirect_probe: OnceLock::new(),
             addresses: Mutex::default(),
             reach: Mutex::default(),
+            round_ended: Notify::new(),
         })
     }
 
@@ -90,6 +93,11 @@ impl MachineMonitor {
     /// As of the last round of probes.
     pub fn reach(&self) -> Reach {
         self.reach.lock().clone()
+    }
+
+    /// Waits until the next round of probes has updated [`Self::reach`].
+    pub async fn next_round(&self) {
+        self.round_ended.notified().await;
     }
 
     /// Whether a node is probed at this address.
@@ -134,6 +142,7 @@ impl MachineMonitor {
             tokio::join!(detector.tick(period, &probe), self.tick_indirect(&mut indirect));
             self.compare(&mut detector, &mut indirect);
             self.judge(&mut detector, &mut indirect, overdue);
+            self.round_ended.notify_waiters();
         }
     }
 
