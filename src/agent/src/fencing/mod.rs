@@ -46,6 +46,8 @@ pub struct Fencing {
     permits: Arc<()>,
     wake_keeper: Notify,
     pub wake_enforcer: Notify,
+    /// For the task that records the first use of the lease on disk.
+    pub wake_marker: Notify,
 }
 
 /// What a Pod's worker needs to know.
@@ -75,6 +77,7 @@ impl Fencing {
             permits: Arc::default(),
             wake_keeper: Notify::new(),
             wake_enforcer: Notify::new(),
+            wake_marker: Notify::new(),
         }
     }
 
@@ -90,6 +93,7 @@ impl Fencing {
         if !lease.is_dormant() {
             self.wake_keeper.notify_one();
             self.wake_enforcer.notify_one();
+            self.wake_marker.notify_one();
         }
     }
 

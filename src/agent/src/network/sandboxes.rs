@@ -124,10 +124,11 @@ impl Network {
         let Some(node) = self.node() else { return Ok(()) };
         // Taken first: a sandbox runs before it is attached.
         let attachments = node.attachments(|_| true);
-        if attachments.is_empty() {
-            return Ok(());
-        }
-        let sandboxes = self.engine.find(&[(labels::ATTACHED, "true")]).await.map_err(engine_error)?;
+        let sandboxes = if attachments.iter().all(|it| is_mounted(&it.sandbox)) {
+            Vec::new()
+        } else {
+            self.engine.find(&[(labels::ATTACHED, "true")]).await.map_err(engine_error)?
+        };
         for attachment in attachments {
             // Its Pod's worker may delete it at any time, and another Pod may get its addresses.
             let is_recorded = || !node.attachments(|it| it.sandbox == attachment.sandbox).is_empty();

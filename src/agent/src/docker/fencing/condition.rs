@@ -7,9 +7,9 @@ use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
 use barque_watchdog::{Directory, FencingOptions, Policy, Watchdog};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::{SLOW_POLL, aside};
+use super::aside;
 use crate::docker::DockerRuntime;
 use crate::fencing::lease::Lease;
 use crate::fencing::{Fencing, Keeper};
@@ -34,7 +34,7 @@ impl DockerRuntime {
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
             let mark = async {
                 while fencing.lease.lock().pods().is_empty() {
-                    sleep(SLOW_POLL).await;
+                    fencing.wake_marker.notified().await;
                 }
                 if let Err(error) = tokio::fs::write(&marker, b"").await {
                     tracing::warn!(%error, "cannot record that the node has a fencing lease");
