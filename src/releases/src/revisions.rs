@@ -169,7 +169,9 @@ impl Revisions {
                 let (phase, message) = match Judge::default().judge(&unserved.problems, head.policy, moment) {
                     Verdict::Undecided => return Ok(()),
                     Verdict::Healthy => (Phase::Healthy, healthy_message(snapshot, head, unserved.warnings)?),
-                    Verdict::Failed(reason) => (Phase::Failed, format!("{reason}; a rollback would not fix that")),
+                    Verdict::Failed(reason) => {
+                        (Phase::Failed, format!("{reason}; going back one revision would not fix that"))
+                    }
                 };
                 return settle(context, head, phase, message).await;
             }

@@ -1,6 +1,6 @@
 //! Shipped images that cannot be had, and how to get them back. No I/O.
 
-use barque_api::{Object, Reason, StatusError};
+use barque_api::{Object, StatusError};
 use barque_images::shipped::Name;
 use barque_store::Snapshot;
 
@@ -59,7 +59,8 @@ pub fn check_rollback(snapshot: &Snapshot, restored: &Object, live: Option<&Obje
             && !nodes::are_simulated(&nodes)
         {
             let why = format!("the image {name} is {}; apply that version from its source instead", loss.state());
-            return Err(StatusError::new(Reason::Invalid, why));
+            // With 422, the other objects would go back without this one.
+            return Err(StatusError::expired(why));
         }
     }
     Ok(())

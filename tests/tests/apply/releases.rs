@@ -185,7 +185,7 @@ async fn serving(client: &Client, namespace: &str) {
         format!("{} {}", applied["items"][0]["warnings"], found["items"][revision - 1]["message"])
     };
     assert!(apply(1, "htp", false, "Failed").await.contains("service/served: no container has a port named"));
-    assert!(apply(2, "htp", true, "Failed").await.contains("a rollback would not fix that"));
+    assert!(apply(2, "htp", true, "Failed").await.contains("going back one revision would not fix that"));
     assert!(apply(3, "http", true, "Healthy").await.contains("keep earlier values of configmap/served"));
     assert!(apply(4, "htp", true, "RolledBack").await.contains("service/served"));
 }

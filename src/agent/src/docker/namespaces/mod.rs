@@ -61,9 +61,7 @@ impl Namespaces {
 
     /// Whether the option is on, but the last trial has failed.
     pub fn has_failed(&self) -> bool {
-        self.verdict
-            .try_lock()
-            .is_ok_and(|verdict| verdict.as_ref().is_some_and(|it| it.is_refusal))
+        self.verdict.try_lock().is_ok_and(|verdict| verdict.as_ref().is_some_and(|it| it.is_refusal))
     }
 
     async fn judge(&self, host: Host<'_>, retry_after: Duration) -> Option<Passed> {

@@ -22,7 +22,7 @@ use crate::cmd::release::cluster::Cluster;
 pub struct DeliveryArgs {
     /// Send this image of the local Docker to the cluster, and use it wherever the files name it.
     #[arg(long, value_name = "IMAGE")]
-    ship: Vec<Reference>,
+    pub ship: Vec<Reference>,
     /// Pin each tag to its present digest [default: only for a Compose project that is pinned, or if the cluster's settings say so].
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pin_images: Option<bool>,
@@ -33,6 +33,8 @@ pub struct DeliveryArgs {
 
 pub struct Delivery {
     args: DeliveryArgs,
+    /// How to ship the images again.
+    command: String,
     /// The images of `--ship`.
     locals: Vec<Local>,
     /// For each cluster, whether it pins Compose projects.
@@ -40,8 +42,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(args: &DeliveryArgs) -> Self {
-        Self { args: args.clone(), locals: Vec::new(), pins_by_default: Vec::new() }
+    pub fn new(args: &DeliveryArgs, command: String) -> Self {
+        Self { args: args.clone(), command, locals: Vec::new(), pins_by_default: Vec::new() }
     }
 
     /// Makes the checks that need no image, and then builds. `objects` are those of the manifests.
@@ -87,11 +89,11 @@ impl Delivery {
             if !objects.iter().chain(&services).flat_map(containers::all).any(|it| containers::names(it, wanted)) {
                 return Err(ApplyError::Unnamed { image });
             }
-            let local = Local::inspect(wanted, format!("barque apply --ship {image}")).await;
+            let local = Local::inspect(wanted, self.command.clone()).await;
             self.locals.push(local.map_err(|source| ApplyError::Ship { image, source })?);
         }
         match project {
-            Some(project) => project.build(push).await,
+            Some(project) => project.build(push, &self.command).await,
             None => Ok(()),
         }
     }

@@ -183,7 +183,7 @@ impl Project {
         Ok(())
     }
 
-    pub async fn build(&mut self, push: bool) -> Result<(), ApplyError> {
+    pub async fn build(&mut self, push: bool, command: &str) -> Result<(), ApplyError> {
         if self.options.registry.is_some() {
             self.options.images = build::for_registry(&self.draft.builds, &self.directory, push)?;
             return Ok(());
@@ -192,7 +192,7 @@ impl Project {
             let id = build::for_shipping(build, &self.directory)?;
             let repository = build.repository.rsplit('/').next().unwrap_or_default();
             let local =
-                Local::inspect_as(&id, repository, format!("barque apply in the project {}", self.draft.project)).await;
+                Local::inspect_as(&id, repository, format!("{command} in the project {}", self.draft.project)).await;
             let local = local.map_err(|source| ApplyError::Ship { image: build.service.clone(), source })?;
             self.built.push(Local { service: Some(build.service.clone()), ..local });
         }

@@ -41,6 +41,19 @@ pub struct SourceArgs {
     delivery: DeliveryArgs,
 }
 
+impl SourceArgs {
+    /// The apply of these files and images, which the cluster names if it loses the images.
+    fn command(&self) -> String {
+        let files = self.filename.iter().map(|path| ("-f", path.to_string_lossy().into_owned()));
+        let images = self.delivery.ship.iter().map(|image| ("--ship", image.as_written().to_owned()));
+        let mut command = if self.recursive { "barque apply -R" } else { "barque apply" }.to_owned();
+        for (flag, value) in files.chain(self.namespace.clone().map(|it| ("-n", it))).chain(images) {
+            command += &format!(" {flag} {}", shlex::try_quote(&value).expect("an argument has no NUL"));
+        }
+        command
+    }
+}
+
 /// The objects to apply to one cluster.
 #[derive(Clone, Default)]
 pub struct Manifests {
@@ -169,7 +182,7 @@ impl Sources {
                 errln!("Warning: {path}: {TTL} is left out, because a Job that is gone would run again");
             }
         }
-        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery) })
+        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery, args.command()) })
     }
 
     /// Builds the images of a Compose project, and finds those of `--ship`.

@@ -67,7 +67,8 @@ pub async fn run(args: ImageArgs) -> Result<(), ImageError> {
     match args.action {
         Action::Ship { image, namespace } => {
             let namespace = namespace.as_deref().unwrap_or(remote.namespace());
-            let command = format!("barque image ship {} -n {namespace}", image.as_written());
+            let command =
+                format!("barque image ship {} -n {namespace}, and use the name that it prints", image.as_written());
             let local = Local::inspect(&image, command).await?;
             let name = ship::ship(&cluster, &local, namespace, false).await?;
             outln!("{name}");

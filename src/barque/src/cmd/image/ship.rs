@@ -64,7 +64,8 @@ pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, dry_run: bo
         [node] => node.clone(),
         [nodes @ .., last] => format!("{} and {last}", nodes.join(", ")),
     };
-    let (sent, size) = (bytes(shipment.sent), bytes(contents.size()));
+    // A resumed upload may have sent a part twice.
+    let (sent, size) = (bytes(shipment.sent.min(contents.size())), bytes(contents.size()));
     shipment.note(&format!("Shipped {}: sent {sent} of {size}; it is on {place}.", local.repository));
     Ok(contents.name)
 }

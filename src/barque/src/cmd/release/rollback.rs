@@ -84,8 +84,7 @@ pub async fn until_in_place(
         return Ok(None);
     }
     let Err(error) = wait::until_healthy(cluster, id).await else { return Ok(None) };
-    let stays =
-        matches!(&error, ReleaseError::Failed { message, .. } if message.ends_with("; a rollback would not fix that"));
+    let stays = matches!(&error, ReleaseError::Failed { message, .. } if message.ends_with("; going back one revision would not fix that"));
     if stays { Ok(Some(error)) } else { Err(error) }
 }
 
