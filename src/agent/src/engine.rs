@@ -417,6 +417,10 @@ impl Engine {
         for container in found {
             self.remove(&container.id).await?;
         }
+        // The rest may fail for a long time.
+        for sandbox in namespaces::list(&self.data_dir, uid).await? {
+            sandbox.mounts.stop().await?;
+        }
         self.remove_volumes(uid).await?;
         let dir = volumes::pod_dir(&self.data_dir, uid);
         Ok(volumes::remove(dir).await?)

@@ -605,6 +605,9 @@ pub async fn remove_cluster(socket: &str, cluster_id: &str) -> Result<(), AgentE
     let engine = Engine { docker, data_dir: std::path::PathBuf::from("/nonexistent"), world };
     let found = engine.find(&[(labels::CLUSTER, cluster_id)]).await.map_err(engine::failed(socket))?;
     let uids: BTreeSet<String> = found.iter().filter_map(|c| c.labels.get(labels::UID).cloned()).collect();
+    for uid in &uids {
+        namespaces::lifetime::kill_strays_of(&engine, uid).await.map_err(engine::failed(socket))?;
+    }
     let removals = uids.iter().map(|uid| engine.clean_up(uid));
     let mut removals = futures::stream::iter(removals).buffer_unordered(8);
     while let Some(removed) = removals.next().await {

@@ -26,7 +26,7 @@ pub(super) async fn is_current(mounts: &Mounts) -> io::Result<bool> {
     spawn_blocking(move || dockerd::is_alive(&identity)).await?
 }
 
-/// Stops the Pod's sandbox if Docker has restarted, and none of its containers has survived that.
+/// Stops the Pod's sandbox if Docker has restarted without `live-restore`, and none of its containers has survived that.
 /// Returns whether it did. Call it after each reading of the containers.
 pub async fn follow_docker(engine: &Engine, socket: String, seen: &Observed) -> Result<bool, Error> {
     let Some(sandbox) = seen.live_sandbox() else { return Ok(false) };
@@ -38,7 +38,8 @@ pub async fn follow_docker(engine: &Engine, socket: String, seen: &Observed) -> 
     // `seen` may be from the old daemon. The new one responds only after it has stopped what it does not keep.
     let found = engine.find(&[(labels::SANDBOX_ID, sandbox.id.as_str())]).await?;
     let running = found.into_iter().filter(|it| it.running).map(|it| it.id).collect();
-    if outage::processes_of(running).await?.is_empty() {
+    if outage::processes_of(running).await?.is_empty() && engine.docker.info().await?.live_restore_enabled != Some(true)
+    {
         mounts.stop().await?;
         return Ok(true);
     }

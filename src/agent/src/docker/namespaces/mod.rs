@@ -40,7 +40,7 @@ struct Verdict {
     daemon: Option<Daemon>,
     at: Instant,
     passed: Option<Passed>,
-    /// The trial has failed, and not because the machine was busy.
+    /// The trial has failed, and not for a passing reason such as a full disk.
     is_refusal: bool,
     text: String,
 }
@@ -88,7 +88,12 @@ impl Namespaces {
         if verdict.as_ref().is_none_or(|known| known.text != text) {
             publish(&host.engine.data_dir, &text).await;
         }
-        let is_refusal = daemon.is_some() && !matches!(result, Ok(_) | Err(Obstacle::Timeout));
+        let has_failed_before = verdict.as_ref().is_some_and(|it| it.daemon == daemon && it.passed.is_none());
+        let is_refusal = match result {
+            Err(Obstacle::Unsupported(_)) => daemon.is_some(),
+            Err(Obstacle::Engine(_)) => has_failed_before,
+            _ => false,
+        };
         let passed = result.ok();
         *verdict = Some(Verdict { daemon, at: Instant::now(), passed: passed.clone(), is_refusal, text });
         passed
