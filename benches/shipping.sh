@@ -3,7 +3,7 @@
 # it times a one-line change in a 200 MB image until every host serves it, beside `docker compose up --build` of the
 # same project with one replica. The images hold random bytes. `make bench-shipping` runs this.
 #
-# Usage: [COMPOSE=PROGRAM] shipping.sh BARQUE DEV_DIR [ROUNDS]
+# Usage: [COMPOSE=PROGRAM] [LARGE_MB=1000] shipping.sh BARQUE DEV_DIR [ROUNDS]
 set -euo pipefail
 shopt -s inherit_errexit
 barque=$(realpath "$1") dir=$(realpath "$2") rounds=${3:-5}
@@ -95,7 +95,7 @@ for pid in "${masters[@]}" "${agents[@]}"; do
   baseline[pid]=$(peak_kib "$pid")
 done
 echo "image-MB first-ship-s command-MiB master-MiB agent-MiB"
-for size in 200 1000; do
+for size in 200 ${LARGE_MB-1000}; do
   result=$(ship $size)
   echo "$size ${result% *} $(((${result#* } - ${small#* }) / 1024)) $(growth "${masters[@]}") $(growth "${agents[@]}")"
 done
