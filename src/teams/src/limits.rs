@@ -4,8 +4,7 @@ use barque_api::Object;
 use barque_api::quantity::Quantity;
 use barque_store::Snapshot;
 
-use crate::review::LABEL;
-use crate::stored::NAMESPACES;
+use crate::stored::{LABEL, NAMESPACES};
 
 /// One bound.
 #[derive(Debug, Clone, Copy)]

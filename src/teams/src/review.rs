@@ -7,10 +7,9 @@ use barque_api::validation::Fields as _;
 use barque_store::Snapshot;
 
 use crate::hosts::{self, Lists, Usage};
+pub use crate::stored::LABEL;
 use crate::stored::NAMESPACES;
 
-/// The label of a team's Namespace.
-pub const LABEL: &str = "barque.dev/team";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 /// The name of a team's ResourceQuota, LimitRange and NetworkPolicy.
 pub const NAME: &str = "team";

@@ -6,6 +6,8 @@ use serde_json::Value;
 
 /// A storage name.
 pub const NAMESPACES: &str = "namespaces";
+/// The label of a team's Namespace.
+pub const LABEL: &str = "barque.dev/team";
 /// A storage name.
 pub const SERVICES: &str = "services";
 /// A storage name.
