@@ -96,7 +96,7 @@ for pid in "${masters[@]}" "${agents[@]}"; do
 done
 echo "image-MB first-ship-s command-MiB master-MiB agent-MiB"
 for size in 200 ${LARGE_MB-1000}; do
-  result=$(ship $size)
+  result=$(ship "$size")
   echo "$size ${result% *} $(((${result#* } - ${small#* }) / 1024)) $(growth "${masters[@]}") $(growth "${agents[@]}")"
 done
 

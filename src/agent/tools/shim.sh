@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installed by Barque as containerd-shim-barque-v2: starts a container in its Pod's namespaces (RFD 0028).
 # Do not remove it while such containers run: a restarted containerd would lose track of them.
+# shellcheck disable=SC3013 # -ef is in POSIX.1-2024, dash, bash and BusyBox
 set -eu
 
 fail() {
