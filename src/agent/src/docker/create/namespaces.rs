@@ -16,7 +16,11 @@ pub const ANNOTATION: &str = "barque.io/namespaces";
 pub fn suits(desired: &Desired) -> bool {
     let spec = desired.spec();
     let sysctls = spec.security_context.as_ref().and_then(|context| context.sysctls.as_ref());
+    // Docker refuses these for a runtime that daemon.json does not list.
+    let mut mounts = desired.containers().flat_map(|(_, container)| container.volume_mounts.iter().flatten());
+    let has_recursive_read_only = mounts.any(|it| it.recursive_read_only.as_deref().is_some_and(|it| it != "Disabled"));
     runtime(desired).is_none()
+        && !has_recursive_read_only
         && ![spec.host_network, spec.host_ipc, spec.share_process_namespace].contains(&Some(true))
         && sysctls.is_none_or(Vec::is_empty)
 }
@@ -49,6 +53,10 @@ mod tests {
         for (field, value) in [
             ("hostNetwork", json!(true)),
             ("hostIPC", json!(true)),
+            (
+                "initContainers",
+                json!([{"name": "a", "volumeMounts": [{"name": "v", "mountPath": "/v", "recursiveReadOnly": "IfPossible"}]}]),
+            ),
             ("shareProcessNamespace", json!(true)),
             ("securityContext", json!({"sysctls": [{"name": "a", "value": "1"}]})),
         ] {
