@@ -347,7 +347,6 @@ previous: deps ## Build the version that upgrade tests start from, unless it is 
 	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
 	sed -i '/^\[profile\./,$$d' $(PREVIOUS)/source/Cargo.toml && \
 	sed -n '/^barque-.*opt-level = [12]$$/d; /^barque-chaos\./d; /^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
-	sed -i "s/^tikv-jemallocator = .*/$$(grep ^tikv-jemallocator Cargo.toml)/" $(PREVIOUS)/source/Cargo.toml && \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
 	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --bin barque && \
 	mv $(BARQUE) $(PREVIOUS)/barque && echo $$commit >$(PREVIOUS)/commit && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"
