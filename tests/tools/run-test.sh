@@ -21,7 +21,8 @@ if [ "$1" = --isolated ]; then
   if [ "$EUID" = 0 ]; then
     # For downloads.
     export BARQUE_MACHINE_NETWORK=/proc/$PPID/ns/net
-    namespaces=(unshare --net --mount sh -c 'ip link set lo up && exec "$@"' sh)
+    # A process that is killed under libfaketime leaves files in /dev/shm.
+    namespaces=(unshare --net --mount sh -c 'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && exec "$@"' sh)
   fi
 fi
 [ -n "${BARQUE_TEST_TIMES:-}" ] || exec "${namespaces[@]}" "$@"

@@ -10,6 +10,8 @@ name=$1 disk=$2 gateway=$3
 read -r pid _ </proc/self/stat
 mount -t proc proc /proc
 mount -t tmpfs -o mode=755 tmpfs /run
+# Programs name shared memory after their PID, and PIDs repeat between hosts. A disk that lies there must stay visible.
+case $disk in /dev/shm/*) ;; *) mount -t tmpfs -o nosuid,nodev tmpfs /dev/shm ;; esac
 echo "$name" >/proc/sys/kernel/hostname
 # The kernel's boot ID is the machine's, and would not show a power cycle.
 cat /proc/sys/kernel/random/uuid >/run/boot_id
