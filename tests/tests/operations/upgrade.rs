@@ -15,6 +15,8 @@ use barque_tests::site::{KUBECTL, Site, assert_has};
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 const CONTAINERS: &str = "docker ps -q --filter label=barque.io/namespace=default";
 const WRITE_PERIOD: Duration = Duration::from_millis(100);
+/// For a phase in which four services write, sync and hash the binary on one disk.
+const PHASE_DEADLINE: Duration = Duration::from_mins(8);
 
 /// The command for a file in the shared directory.
 fn upgrade_to(file: &str) -> String {
@@ -29,8 +31,13 @@ async fn start(site: &Site, host: &str, name: &str, command: &str) {
 
 /// Waits until a started command has printed a line so many times, or has ended.
 async fn await_lines(site: &Site, name: &str, line: &str, count: usize) {
-    site.until("h1", &format!("test -e {name}.status || test $(grep -c '{line}' {name}.log) -ge {count}")).await;
+    await_phase(site, &format!("test -e {name}.status || test $(grep -c '{line}' {name}.log) -ge {count}")).await;
     site.sh("h1", &format!("cat {name}.log")).await.ok();
+}
+
+async fn await_phase(site: &Site, condition: &str) {
+    let script = format!("until {condition}; do sleep 0.2; done");
+    site.try_sh("h1", &script, PHASE_DEADLINE).await.unwrap().ok();
 }
 
 /// One writer through the virtual IP, and one that takes the masters in turn.
@@ -105,7 +112,7 @@ async fn bad_binaries_are_refused_or_rolled_back_and_a_good_one_survives_a_power
     start(&site, "h2", "second", &upgrade_to("new")).await;
     await_lines(&site, "second", ": healthy", 1).await;
     await_lines(&site, "second", "^Installing", 1).await;
-    site.until("h1", "test -e second.status").await;
+    await_phase(&site, "test -e second.status").await;
     let printed = site.sh("h1", "cat second.log; test $(cat second.status) = 0").await.ok();
     let last_restart = printed.lines().rfind(|line| line.contains("restarting into"));
     assert_has(last_restart.unwrap(), "node h1");
