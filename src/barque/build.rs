@@ -2,6 +2,7 @@
 //! rebuilt for it, and only when `HEAD` moves. `BARQUE_COMMIT` overrides the commit.
 //!
 //! Also links libstdc++ statically, so that the binary starts on distributions with an older one.
+//! With it comes `allocator.cc`, which gives C++ the allocator of Rust.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,22 +16,26 @@ fn main() {
     let commit = given.or_else(head).or_else(cargo_checkout).unwrap_or_else(|| "unknown commit".to_owned());
     println!("cargo::rustc-env=BARQUE_VERSION={} ({commit})", env!("CARGO_PKG_VERSION"));
     if link_static_libstdcxx().is_none() {
-        println!("cargo::warning=linking libstdc++ dynamically: static linking needs a C compiler with libstdc++.a");
+        println!(
+            "cargo::warning=linking libstdc++ dynamically, with its own allocator: static linking needs a C++ compiler with libstdc++.a"
+        );
     }
 }
 
 /// librocksdb-sys passes `-lstdc++`, on which `-static-libstdc++` has no effect. A linker script
 /// of that name, earlier in the search path than the shared library, selects the archive.
 fn link_static_libstdcxx() -> Option<()> {
-    println!("cargo::rerun-if-changed=arc4random.c");
     let is_native = std::env::var("HOST") == std::env::var("TARGET");
     let compiler = std::env::var("RUSTC_LINKER").ok().or_else(|| is_native.then(|| "cc".to_owned()))?;
     // The compiler prints the bare name of a file that it does not find.
     let archive = run(&compiler, &["-print-file-name=libstdc++.a"]).filter(|path| Path::new(path).is_absolute())?;
     println!("cargo::rerun-if-changed={archive}");
     let out = std::env::var("OUT_DIR").expect("Cargo sets OUT_DIR");
-    run(&compiler, &["-c", "-O2", "-fPIC", "arc4random.c", "-o", &format!("{out}/arc4random.o")])?;
-    let script = format!("INPUT(arc4random.o \"{archive}\")\n");
+    for source in ["arc4random.c", "allocator.cc"] {
+        println!("cargo::rerun-if-changed={source}");
+        run(&compiler, &["-c", "-O2", "-fPIC", source, "-o", &format!("{out}/{source}.o")])?;
+    }
+    let script = format!("INPUT(arc4random.c.o allocator.cc.o \"{archive}\")\n");
     std::fs::write(format!("{out}/libstdc++.a"), script).expect("OUT_DIR is writable");
     println!("cargo::rustc-link-search=native={out}");
     Some(())

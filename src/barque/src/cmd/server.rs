@@ -180,6 +180,10 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     barque_process::inherited::unblock_signals()?;
     barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
+    // Otherwise an arena returns freed memory only while its threads allocate, and RocksDB's can rest for hours.
+    if let Err(error) = tikv_jemalloc_ctl::background_thread::write(true) {
+        tracing::warn!(%error, "cannot start the allocator's threads; freed memory is returned later");
+    }
     let has_paths = [&args.data_dir, &args.tls_ca, &args.tls_certificate].into_iter().any(Option::is_some);
     let has_addresses = args.api_listen.or(args.cluster_listen).is_some() || args.cluster_advertise.is_some();
     barque_support::enable_doctor(&args.config, has_paths || has_addresses || !args.set.is_empty());
