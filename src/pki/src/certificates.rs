@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use crate::authority::{Authority, CertificatePaths};
 use crate::inspect::{self, Inspected};
+use crate::stamps::Stamps;
 use crate::tls::{self, Pem, TlsError};
 use crate::trust;
 
@@ -137,6 +138,7 @@ pub async fn keep(
 ) {
     let mut failure = ReloadFailure::default();
     let mut looks = 0;
+    let mut stamps = Stamps::new(reloaded_files(&certificates.tls, &config));
     loop {
         let is_time = looks % LOOKS_PER_THOUGHT == 0;
         if is_time {
@@ -145,7 +147,10 @@ pub async fn keep(
             }
         }
         looks += 1;
-        match take_changes(&certificates, &config) {
+        // A network file system may answer a `stat` from its cache.
+        let reads = stamps.may_have_changed() || is_time;
+        let changed = if reads { take_changes(&certificates, &config) } else { Ok(false) };
+        match changed {
             Ok(false) => failure = ReloadFailure::default(),
             Ok(true) => {
                 failure = ReloadFailure::default();
@@ -156,6 +161,7 @@ pub async fn keep(
                 info!("certificates reloaded; new connections use them");
             }
             Err(error) => {
+                stamps.invalidate();
                 let text = errors::chain(&error);
                 if failure.should_log(&text) {
                     warn!(error = text, "certificate reload failed; keeping the previous certificates");
@@ -164,7 +170,8 @@ pub async fn keep(
         }
         // Extensions are told by the next connection; a pair that does not fit
         // yet is seen again in two seconds.
-        if let Ok(Some(identity)) = front_proxy_identity(&config)
+        if reads
+            && let Ok(Some(identity)) = front_proxy_identity(&config).inspect_err(|_| stamps.invalidate())
             && front_proxy.current().as_ref() != Some(&identity)
             && inspect::is_pair(&identity.certificate, &identity.key)
             && front_proxy.replace(identity)
@@ -176,6 +183,15 @@ pub async fn keep(
             () = shutdown.cancelled() => return,
         }
     }
+}
+
+/// The files that [`keep`] reloads.
+fn reloaded_files(own: &TlsConfig, config: &impl CertificateSettings) -> Vec<PathBuf> {
+    let mut paths = vec![own.ca.clone(), own.certificate.clone(), own.key.clone()];
+    if let Some(front) = config.front_proxy() {
+        paths.extend([front.certificate.clone(), front.key.clone()]);
+    }
+    paths
 }
 
 /// The last reload error, and how often in a row it occurred.

@@ -6,6 +6,7 @@ mod authority;
 pub mod certificates;
 pub mod inspect;
 pub mod request;
+mod stamps;
 pub mod tls;
 pub mod trust;
 
