@@ -29,7 +29,7 @@ use barque_store::Store;
 use nix::unistd::{getegid, geteuid};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
 /// Pause between checks for other CAs or masters.
@@ -122,7 +122,7 @@ impl Kubeconfigs {
                 }
                 *SHOWN.lock() = found;
             }
-            sleep(POLL_PERIOD).await;
+            sleep_until(this.store.next_tick(POLL_PERIOD)).await;
         }
     }
 

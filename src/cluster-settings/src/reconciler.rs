@@ -14,7 +14,7 @@ use barque_process::files::FileError;
 use barque_raft::RaftStore;
 use barque_store::{Store, StoreError};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
@@ -94,7 +94,7 @@ impl Reconciler {
                 Ok(false) => {}
                 Err(error) => debug!(%error, "syncing the cluster's settings failed; retrying"),
             }
-            let _ = timeout(PERIOD, changes.changed()).await;
+            let _ = timeout_at(self.store.next_tick(PERIOD), changes.changed()).await;
         }
     }
 

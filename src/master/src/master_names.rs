@@ -150,7 +150,7 @@ pub async fn keep_published(store: RaftStore, config: ServerConfig, world: World
             {
                 debug!(%error, "publishing this master's names failed; retrying");
             }
-            tokio::time::sleep(PUBLISH_PERIOD).await;
+            tokio::time::sleep_until(store.next_tick(PUBLISH_PERIOD)).await;
         }
     };
     tokio::select! {

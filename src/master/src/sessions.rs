@@ -47,7 +47,7 @@ pub fn start(
 async fn tell(store: RaftStore, server: SessionServer, shutdown: CancellationToken) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(GOSSIP_PERIOD) => {}
+            () = tokio::time::sleep_until(store.next_tick(GOSSIP_PERIOD)) => {}
             () = shutdown.cancelled() => return,
         }
         let leadership = *store.leadership().borrow();

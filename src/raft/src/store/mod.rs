@@ -42,7 +42,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, broadcast, mpsc, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -733,7 +733,8 @@ impl RaftStore {
         let mut server = self.core.server_changes.clone();
         let metrics = self.core.raft.metrics();
         loop {
-            let has_ended = matches!(timeout(STOPPED_CHECK, server.changed()).await, Ok(Err(_)));
+            let changed = timeout_at(self.next_tick(STOPPED_CHECK), server.changed()).await;
+            let has_ended = matches!(changed, Ok(Err(_)));
             if let Err(failure) = &metrics.borrow_watched().running_state {
                 return match failure {
                     openraft::errors::Fatal::Stopped => self.core.state.failure(),

@@ -12,7 +12,7 @@ use rand::RngExt;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
 
 use crate::election::timer::QuorumCheck;
-use crate::store::{Core, witness};
+use crate::store::{Core, RaftStore, witness};
 
 impl Core {
     /// The next time that is a whole number of periods after the opening. Loops that
@@ -28,6 +28,15 @@ impl Core {
         let mut interval = interval_at(self.opened, period);
         interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
         interval
+    }
+}
+
+impl RaftStore {
+    /// A time at most `period` from now. Periodic tasks that sleep until then share one wake-up.
+    /// It may be very near, so it does not suit a task that needs a minimum pause.
+    #[must_use]
+    pub fn next_tick(&self, period: Duration) -> Instant {
+        self.core.next_multiple(period)
     }
 }
 
