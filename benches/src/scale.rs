@@ -2,6 +2,7 @@
 //! replaced, and until their namespace is gone. It says what each Pod has cost:
 //! writes, by what they did, and processor time of all masters.
 
+mod completion;
 mod failover;
 mod tally;
 
@@ -21,12 +22,13 @@ use crate::kube::{Targets, delete_namespace, namespace, prepare};
 use crate::report::Report;
 use crate::work::Usage;
 
+use completion::Masters;
 use tally::{Tally, WATCHED, sum};
 
 /// Clients that create and change Deployments.
 const CLIENTS: u32 = 16;
 /// Nothing may stand still for longer.
-const GIVE_UP: Duration = Duration::from_mins(5);
+const GIVE_UP: Duration = Duration::from_mins(10);
 /// The end of a namespace may take as much longer for each object in it (ms).
 const DELETION_MS: u64 = 30;
 /// Watches that show nothing for so long have shown everything.
@@ -58,7 +60,7 @@ pub struct Size {
     /// make up the difference.
     #[arg(long, default_value_t = 50_000)]
     objects: u32,
-    /// Kill the leader when so many percent of the new Pods exist, measure the takeover, and end there.
+    /// Kill the leader when so many percent of the new Pods exist, measure the takeover, and end with the rollout.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=90))]
     kill_leader_at: Option<u64>,
 }
@@ -123,11 +125,17 @@ pub async fn run(size: Size, report: &mut Report) -> Result<(), String> {
     let created = stage.create(&mut watched).await?;
     report.line(&created.to_string());
     if let Some(percent) = size.kill_leader_at {
+        report.line(&format!("scale          all Pods run: {}", Masters::of(&cluster)));
+        let start = Instant::now();
         tokio::try_join!(stage.change_images(), watched.until_created(size.pods() * percent / 100))?;
         drop(watched);
+        report.line(&format!("scale          at the kill: {}", Masters::of(&cluster)));
         let failover = failover::run(&cluster, &stage.core).await?;
         report.line(&failover.to_string());
         report.add("scale", json!({"size": size, "parts": [created], "failover": failover}));
+        let completion = completion::run(&cluster, &format!("{}/deployments", stage.apps()), start).await?;
+        report.line(&completion.to_string());
+        report.add("scale-completion", json!(completion));
         return Ok(());
     }
     let replaced = stage.roll_out(&mut watched).await?;
