@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::engine::Engine;
 use crate::measure::median;
 use crate::plain_http::Server;
 use crate::report::Report;
@@ -80,8 +81,10 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
     };
     // Creates the sandbox image and the directories that stay.
     node.cycle("warm-up", 2 * parallel).await;
+    let engine = Engine::of(&node.hosts, HOST).await;
+    engine.add_to(report);
     if arguments.starts > 0 {
-        node.starts(arguments.starts, report).await;
+        node.starts(arguments.starts, &engine, report).await;
     }
     // Before the quiet Pods, whose freed memory would hide a leak.
     if arguments.churn > 0 {
@@ -105,8 +108,9 @@ struct Node {
 }
 
 impl Node {
-    async fn starts(&self, count: usize, report: &mut Report) {
+    async fn starts(&self, count: usize, engine: &Engine, report: &mut Report) {
         let image = self.hosts.sh(HOST, "docker images -q barque/pause").await.ok();
+        let sandbox_image = (!engine.mounts_namespaces()).then_some(image.trim());
         let (mut ours, mut bare) = (Vec::new(), Vec::new());
         for number in 0..count {
             let name = format!("start-{number}");
@@ -115,7 +119,7 @@ impl Node {
             self.delete(&name).await;
             self.emptied().await;
             sleep(REST).await;
-            bare.push(self.start_bare(image.trim()).await);
+            bare.push(self.start_bare(sandbox_image).await);
         }
         let [ours, bare] = [ours, bare].map(|times| median(times.iter().map(|time| time.as_secs_f64() * 1e3)));
         report.line(&format!("Pod start {ours:.0} ms: {:.2} x the bare Docker calls ({bare:.0} ms)", ours / bare));
@@ -186,8 +190,8 @@ impl Node {
         .await;
     }
 
-    /// Creates and starts a sandbox without network, and a container in it.
-    async fn start_bare(&self, sandbox_image: &str) -> Duration {
+    /// Creates and starts a container without network; with an image for one, in a sandbox container.
+    async fn start_bare(&self, sandbox_image: Option<&str>) -> Duration {
         let run = |body: Value| async move {
             let created = self.docker("POST /containers/create", Some(body)).await;
             let id = created["Id"].as_str().expect("an id").to_owned();
@@ -195,14 +199,24 @@ impl Node {
             id
         };
         let start = Instant::now();
-        let host = json!({"NetworkMode": "none", "IpcMode": "shareable"});
-        let sandbox = run(json!({"Image": sandbox_image, "Entrypoint": ["/pause"], "HostConfig": host})).await;
-        let shared = format!("container:{sandbox}");
         // As a Pod's by default; loading a seccomp filter takes time.
-        let host = json!({"NetworkMode": shared, "IpcMode": shared, "SecurityOpt": ["seccomp=unconfined"]});
-        let container = run(json!({"Image": docker::IMAGE, "Entrypoint": COMMAND, "HostConfig": host})).await;
+        let mut host = json!({"NetworkMode": "none", "SecurityOpt": ["seccomp=unconfined"]});
+        let mut ids = Vec::new();
+        if let Some(image) = sandbox_image {
+            let config = json!({"NetworkMode": "none", "IpcMode": "shareable"});
+            let sandbox = run(json!({"Image": image, "Entrypoint": ["/pause"], "HostConfig": config})).await;
+            for key in ["NetworkMode", "IpcMode"] {
+                host[key] = Value::from(format!("container:{sandbox}"));
+            }
+            ids.push(sandbox);
+        }
+        // As for a Pod with mounted namespaces, Docker then skips its own network setup.
+        let is_alone = sandbox_image.is_none();
+        let body =
+            json!({"Image": docker::IMAGE, "Entrypoint": COMMAND, "NetworkDisabled": is_alone, "HostConfig": host});
+        ids.push(run(body).await);
         let elapsed = start.elapsed();
-        for id in [container, sandbox] {
+        for id in ids.iter().rev() {
             self.docker(&format!("DELETE /containers/{id}?force=1"), None).await;
         }
         elapsed

@@ -13,6 +13,7 @@ mod bulk;
 mod cli;
 mod cores;
 mod drive;
+mod engine;
 mod environment;
 mod etcd;
 mod failover;

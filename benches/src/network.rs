@@ -13,6 +13,7 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::engine::Engine;
 use crate::measure::median;
 use crate::report::Report;
 
@@ -38,6 +39,7 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
     let hosts = Hosts::launch(Plan::new(&[MasterAndNode, Node, Spare, Spare])).await.ok_or(NO_HOSTS)?;
     let client = hosts.client("h1");
     let pods = [pod(&hosts, &client, "h1").await, pod(&hosts, &client, "h2").await];
+    Engine::of(&hosts, "h1").await.add_to(report);
     let containers = [by_hand(&hosts, 3, 4).await, by_hand(&hosts, 4, 3).await];
     let bare = [3, 4].map(|number| (hosts.network(&format!("h{number}")), IpAddr::from([10, 200, 0, number])));
     let [ours, containers, bare] = throughputs([&pods, &containers, &bare], arguments.rounds).await;

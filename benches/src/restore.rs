@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::agent::await_pods;
+use crate::engine::Engine;
 use crate::report::Report;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -60,6 +61,7 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
         hosts.start("h2", Daemon::Agent);
         running_on("h2").await;
         let pods_seconds = start.elapsed().as_secs_f64();
+        Engine::of(&hosts, "h2").await.add_to(report);
 
         let Arguments { objects, pods, .. } = arguments;
         let list = hosts.get(CONFIG_MAPS).await?;

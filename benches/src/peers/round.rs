@@ -12,6 +12,7 @@ use super::Arguments;
 use super::markers::Markers;
 use super::system::{HOSTS, Program, Settings, System, Workload};
 use super::usage::{self, Usage};
+use crate::engine::Engine;
 use crate::measure::median;
 
 /// Single starts in a round, of which the median counts.
@@ -59,6 +60,8 @@ pub struct Sample {
     pub figures: BTreeMap<Figure, f64>,
     /// The idle figures by process name.
     programs: BTreeMap<String, Usage>,
+    /// Of each host.
+    engines: Vec<Engine>,
 }
 
 struct Round<S> {
@@ -73,9 +76,13 @@ pub async fn run<S: System>(settings: Settings, arguments: &Arguments) -> Result
     let (markers, limit) = (Markers::create(system.hosts())?, Duration::from_secs(arguments.limit_seconds));
     let mut round = Round { system, markers, limit, sample: Sample::default() };
     let wanted = |part| arguments.parts.contains(&part);
-    // A host's first container pays for caches, and under Barque for the sandbox image.
+    // A host's first container pays for caches, and under Barque for the choice of a sandbox.
     let warm_up = Workload::new("warm-up", HOSTS.len(), Program::Sleep);
     round.prepare(&warm_up).await?;
+    for host in HOSTS {
+        let engine = Engine::of(round.system.hosts(), host).await;
+        round.sample.engines.push(engine);
+    }
     let mut finished = vec![warm_up];
     if wanted(Part::One) {
         finished.extend(round.start_singly().await?);
