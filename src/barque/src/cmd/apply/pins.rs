@@ -11,11 +11,9 @@ use serde_json::{Value, json};
 use super::containers;
 use super::error::ApplyError;
 use super::tags::{Key, Lookup, pin_of, tag};
+use crate::cmd::release::PINNED;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::inputs::namespace_of;
-
-/// Annotation of a Compose service's workload: later applies pin the project too.
-const PINNED: &str = "barque.dev/pinned-images";
 
 /// Whether the last apply pinned a project. Jobs stay from earlier ones, so they count only if there is nothing else.
 pub fn is_marked(live: &[Value]) -> bool {

@@ -6,6 +6,7 @@ use barque_process::{errln, out};
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::PINNED;
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, list, selects, text, title};
 use crate::cmd::cluster::members::table;
@@ -30,9 +31,10 @@ fn joined(items: impl IntoIterator<Item = String>) -> String {
     if all.is_empty() { "-".to_owned() } else { all.join(",") }
 }
 
-/// A table leaves out the digest of an image that has a tag too.
-fn shown(image: &str, output: Output) -> String {
-    let pin = image.split_once('@').filter(|_| output != Output::Json && !image_tag(image).is_empty());
+/// A table leaves out the digest beside a tag, if `barque apply` pins the workload's images.
+fn shown(image: &str, object: &Value, output: Output) -> String {
+    let is_pinned = object["metadata"]["annotations"][PINNED] == "true";
+    let pin = image.split_once('@').filter(|_| is_pinned && output != Output::Json && !image_tag(image).is_empty());
     pin.map_or(image, |(tagged, _)| tagged).to_owned()
 }
 
@@ -52,7 +54,8 @@ fn workload(object: &Value, pods: &[Value], release: &Release, output: Output) -
         Some(known) => known.message.clone(),
         None => "no longer in the files".to_owned(),
     };
-    let images = list(object, "/spec/template/spec/containers").iter().map(|it| shown(text(it, "/image"), output));
+    let images =
+        list(object, "/spec/template/spec/containers").iter().map(|it| shown(text(it, "/image"), object, output));
     json!({
         "name": title(object), "ready": format!("{}/{}", ready.unwrap_or(0), wanted.unwrap_or(1)),
         "restarts": restarts.to_string(), "nodes": joined(own().map(|pod| text(pod, "/spec/nodeName").to_owned())),
@@ -133,10 +136,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_table_hides_a_digest_and_only_beside_a_tag() {
+    fn only_a_table_hides_a_digest_and_only_that_of_a_pin() {
+        let marked = json!({"metadata": {"annotations": {"barque.dev/pinned-images": "true"}}});
         let [pinned, untagged] = ["web:1", "r.test:5000/web"].map(|it| format!("{it}@sha256:{}", "a".repeat(64)));
-        assert_eq!(shown(&pinned, Output::Text), "web:1");
-        assert_eq!(shown(&pinned, Output::Json), pinned);
-        assert_eq!(shown(&untagged, Output::Text), untagged);
+        assert_eq!(shown(&pinned, &marked, Output::Text), "web:1");
+        assert_eq!(shown(&pinned, &json!({}), Output::Text), pinned);
+        assert_eq!(shown(&pinned, &marked, Output::Json), pinned);
+        assert_eq!(shown(&untagged, &marked, Output::Text), untagged);
     }
 }
