@@ -69,7 +69,14 @@ impl Namespaces {
             return None;
         }
         let socket = host.socket.clone();
-        let daemon = aside(move || Ok(Daemon::find(&socket))).await.ok()?;
+        let daemon = match aside(move || Ok(Daemon::find(&socket))).await {
+            Ok(daemon) => daemon,
+            // The thread has failed, which says nothing about the engine, so the verdict stays.
+            Err(error) => {
+                tracing::warn!(%error, "cannot inspect dockerd's process; new sandboxes are containers meanwhile");
+                return None;
+            }
+        };
         let mut verdict = self.verdict.lock().await;
         if let Some(known) = verdict.as_ref()
             && known.daemon == daemon
