@@ -60,6 +60,7 @@ pub use agent::{
     Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,
 };
 pub use barque_node::{options, renewal};
+pub use engine::namespaces::pods_with_mounted_namespaces;
 pub use error::AgentError;
 pub use identity::is_copy;
 pub use network::stored_topology;

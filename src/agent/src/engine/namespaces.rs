@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use crate::threads::aside;
-use crate::volumes::pod_dir;
+use crate::volumes::{PODS, pod_dir};
 
 /// Files of a sandbox. `tools/shim.sh` knows the first two.
 pub const NET: &str = "net";
@@ -158,6 +158,28 @@ pub async fn live(data_dir: &Path, uid: &str) -> io::Result<Option<Listed>> {
     Ok(list(data_dir, uid).await?.into_iter().find(|sandbox| sandbox.is_live))
 }
 
+/// The UIDs of the Pods that have mounted namespaces, whether or not a container runs in them. Blocks.
+pub fn pods_with_mounted_namespaces(data_dir: &Path) -> io::Result<Vec<String>> {
+    let pods = match data_dir.canonicalize().and_then(|dir| fs::read_dir(dir.join(PODS))) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        pods => pods?,
+    };
+    let mut uids = Vec::new();
+    for pod in pods {
+        let pod = pod?;
+        if !pod.file_type()?.is_dir() {
+            continue;
+        }
+        for sandbox in directories(&pod.path())? {
+            if has_mounts(&sandbox)? {
+                uids.push(pod.file_name().to_string_lossy().into_owned());
+                break;
+            }
+        }
+    }
+    Ok(uids)
+}
+
 /// As [`Mounts::stop`], for all of a Pod's. Blocks.
 pub fn stop_all(data_dir: &Path, uid: &str) -> io::Result<()> {
     directories(&pod_dir(data_dir, uid))?.iter().map(PathBuf::as_path).try_for_each(unmount)
@@ -209,6 +231,7 @@ mod tests {
         }
         let found = list(data.path(), "u").await.unwrap();
         assert_eq!((&found[0].id, found[0].is_live), (&id, false));
+        assert!(pods_with_mounted_namespaces(data.path()).unwrap().is_empty());
         stop_all(data.path(), "u").unwrap();
         mounts.remove().await.unwrap();
         assert!(list(data.path(), "u").await.unwrap().is_empty());

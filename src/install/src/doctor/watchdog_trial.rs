@@ -10,7 +10,7 @@ use std::time::Duration;
 use barque_agent::containers::Containers;
 use barque_agent::docker::labels;
 use barque_agent::options::RuntimeOptions;
-use barque_agent::{AgentError, Options};
+use barque_agent::{AgentError, Options, pods_with_mounted_namespaces};
 use barque_process::pidfile;
 use barque_watchdog::{Directory, Survived};
 use serde_json::Value;
@@ -74,7 +74,7 @@ impl<'a> WatchdogTest<'a> {
             return Err(WatchdogTestError::Armed(node));
         }
         barque_watchdog::check(&self.node.fencing, &directory).map_err(barque_watchdog::Error::from)?;
-        let running = running_pods(self.node).await.map_err(WatchdogTestError::Engine)?;
+        let running = running_pods(self.node).await?;
         if running.is_empty() {
             return Ok(());
         }
@@ -138,28 +138,36 @@ impl fmt::Display for WatchdogTest<'_> {
     }
 }
 
-/// `NAMESPACE/NAME` by UID.
-async fn running_pods(node: &Options) -> Result<BTreeMap<String, String>, AgentError> {
+/// `NAMESPACE/NAME` by UID. A Pod without a running container, as in back-off, has its UID for a name.
+async fn running_pods(node: &Options) -> Result<BTreeMap<String, String>, WatchdogTestError> {
     let RuntimeOptions::Docker(docker) = &node.runtime else { return Ok(BTreeMap::new()) };
     if matches!(Path::new(docker.socket.trim_start_matches("unix://")).try_exists(), Ok(false)) {
         return Ok(BTreeMap::new());
     }
-    let containers = Containers::open(&docker.socket).await?.running().await?;
+    let engine = Containers::open(&docker.socket).await.map_err(WatchdogTestError::Engine)?;
+    let containers = engine.running().await.map_err(WatchdogTestError::Engine)?;
     let pods = containers.iter().filter_map(|container| {
         let label = |key: &str| container.labels.get(key);
         Some((label(labels::UID)?.clone(), format!("{}/{}", label(labels::NAMESPACE)?, label(labels::POD)?)))
     });
-    Ok(pods.collect())
+    let mounted = pods_with_mounted_namespaces(&node.data_dir)?;
+    let mut running: BTreeMap<String, String> = mounted.into_iter().map(|uid| (uid.clone(), uid)).collect();
+    running.extend(pods);
+    Ok(running)
 }
 
 /// The running Pods that a drain would not leave behind. `assigned` is a PodList.
 fn undrained(mut running: BTreeMap<String, String>, assigned: &Value) -> Vec<String> {
     for pod in assigned["items"].as_array().into_iter().flatten() {
+        let field = |key: &str| pod["metadata"][key].as_str();
+        let Some(uid) = field("uid") else { continue };
         let mut owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-        if owners.any(|owner| owner["kind"] == "DaemonSet")
-            && let Some(uid) = pod["metadata"]["uid"].as_str()
-        {
+        if owners.any(|owner| owner["kind"] == "DaemonSet") {
             running.remove(uid);
+        } else if let (Some(shown), Some(namespace), Some(name)) =
+            (running.get_mut(uid), field("namespace"), field("name"))
+        {
+            *shown = format!("{namespace}/{name}");
         }
     }
     running.into_values().collect()
@@ -177,5 +185,12 @@ mod tests {
         let assigned = json!({"items": [pod("a", "DaemonSet"), pod("b", "StatefulSet")]});
         let running = ["a", "b", "c"].map(|uid| (uid.to_owned(), format!("default/{uid}")));
         assert_eq!(undrained(running.into(), &assigned), ["default/b", "default/c"]);
+    }
+
+    #[test]
+    fn a_pod_without_a_running_container_gets_its_name_from_the_master() {
+        let assigned = json!({"items": [{"metadata": {"uid": "a", "namespace": "shop", "name": "web"}}]});
+        let mounted = ["a", "b"].map(|uid| (uid.to_owned(), uid.to_owned()));
+        assert_eq!(undrained(mounted.into(), &assigned), ["shop/web", "b"]);
     }
 }
