@@ -166,9 +166,7 @@ impl Service {
         }
         let pods: Vec<_> = self.runtime.workers.lock().values().map(|it| it.desired.borrow().clone()).collect();
         for pod in pods.iter().filter(|pod| !already_terminal(pod) && !control.has_ended(pod.uid())) {
-            let containers = pod.containers().map(|(_, container)| container).chain(&pod.ephemeral);
-            let volumes = pod.spec().volumes.iter().flatten().filter_map(|it| it.image.as_ref()?.reference.as_ref());
-            if containers.filter_map(|it| it.image.as_ref()).chain(volumes).any(|image| *image == name) {
+            if pod.images().any(|image| image == name) {
                 return Err(Status::failed_precondition(format!("Pod {} still uses the image", pod.full_name())));
             }
         }

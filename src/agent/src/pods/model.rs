@@ -121,6 +121,13 @@ impl Desired {
         init.chain(spec.containers.iter().map(|c| (Kind::Main, c)))
     }
 
+    /// The images of all containers and image volumes, as written.
+    pub(crate) fn images(&self) -> impl Iterator<Item = &str> {
+        let containers = self.containers().map(|(_, container)| container).chain(&self.ephemeral);
+        let volumes = self.spec().volumes.iter().flatten().filter_map(|it| it.image.as_ref()?.reference.as_deref());
+        containers.filter_map(|it| it.image.as_deref()).chain(volumes)
+    }
+
     /// A container by its name, ephemeral ones included.
     pub fn container(&self, name: &str) -> Option<(Kind, &Container)> {
         let ephemeral = self.ephemeral.iter().map(|container| (Kind::Ephemeral, container));

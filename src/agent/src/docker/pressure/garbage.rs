@@ -163,11 +163,9 @@ impl Manager {
         if unused.is_empty() {
             return;
         }
-        let mut names = BTreeSet::new();
+        let mut names: BTreeSet<String> = BTreeSet::new();
         for pod in self.active_pods() {
-            let containers = pod.containers().map(|(_, container)| container).chain(&pod.ephemeral);
-            names.extend(containers.filter_map(|container| container.image.clone()));
-            names.extend(pod.spec().volumes.iter().flatten().filter_map(|it| it.image.as_ref()?.reference.clone()));
+            names.extend(pod.images().map(str::to_owned));
         }
         for name in names {
             // One Pod with an invalid name must not stop the collection.
