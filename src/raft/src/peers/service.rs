@@ -44,7 +44,7 @@ use crate::store::bootstrap::BOOTSTRAPPED;
 use crate::store::propose::{self, Attempt, ForwardReply, ForwardRequest};
 use crate::store::register::{REMOVED, is_removed};
 use crate::store::{Core, Gossip};
-use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote, term_of};
+use crate::types::{SnapshotMeta, TypeConfig, Vote};
 
 type C = TypeConfig;
 
@@ -121,15 +121,6 @@ fn may_follow(core: &Arc<Core>, sender: MasterId, rpc: &AppendEntriesRequest<C>)
 fn has_hole(rpc: &AppendEntriesRequest<C>) -> bool {
     let mut before = rpc.prev_log_id.map(|id| id.index);
     rpc.entries.iter().any(|entry| before.replace(entry.index()) != entry.index().checked_sub(1))
-}
-
-/// Whether a heartbeat leaves this master nothing to write: it follows the sender, and its log
-/// ends with an entry of that term which is synced, acknowledged, and the last one committed.
-fn is_caught_up(rpc: &AppendEntriesRequest<C>, vote: Option<Vote>, last: Option<LogId>, synced_next: u64) -> bool {
-    vote == Some(rpc.vote)
-        && rpc.prev_log_id == last
-        && rpc.leader_commit == last
-        && last.is_some_and(|id| term_of(&id) == rpc.vote.leader_id.term && id.index < synced_next)
 }
 
 /// Whether some bytes are the content of a request that peers send.
@@ -250,13 +241,10 @@ impl PeerService {
 
     async fn append_answer(&self, rpc: AppendEntriesRequest<C>) -> Result<AppendResponse, Status> {
         let is_heartbeat = rpc.entries.is_empty();
-        let log = &self.core.log;
-        // Arming the timer below costs two system calls, which an idle follower can spare.
-        let needs_timer = is_heartbeat && !is_caught_up(&rpc, log.vote(), log.last(), log.synced_next());
         let vote = rpc.vote;
         let raft = &self.core.raft;
         let pending = raft.append_entries(rpc).map_ok(AppendResponse::of);
-        if !needs_timer {
+        if !is_heartbeat {
             return pending.await.map_err(|error| fatal(&error));
         }
         // Raft answers when everything it accepted before is on disk. A
@@ -482,7 +470,7 @@ impl Peers for PeerService {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Entry;
+    use crate::types::{Entry, LogId};
 
     #[test]
     fn entries_must_follow_the_one_before_them_and_each_other() {
@@ -499,24 +487,6 @@ mod tests {
         check(None, &[1], true);
         check(Some(4), &[7, 8], true);
         check(Some(4), &[5, 7], true);
-    }
-
-    /// Keeps out a heartbeat that waits for a slow disk without a timer.
-    #[test]
-    fn a_follower_is_caught_up_only_with_nothing_to_write() {
-        let id = |index| Some(LogId::new_term_index(1, index));
-        let (old, new) = (Vote::new_committed(1, 1), Vote::new_committed(2, 1));
-        let check = |vote: Vote, followed: Vote, [matched, committed, last, synced]: [u64; 4]| {
-            let (prev_log_id, leader_commit) = (id(matched), id(committed));
-            let rpc = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit };
-            is_caught_up(&rpc, Some(followed), id(last), synced + 1)
-        };
-        assert!(check(old, old, [5; 4]));
-        assert!(!check(old, new, [5; 4]));
-        assert!(!check(new, new, [5; 4]));
-        for indexes in [[4, 5, 5, 5], [5, 6, 5, 5], [5, 5, 6, 6], [5, 5, 5, 4]] {
-            assert!(!check(old, old, indexes), "{indexes:?}");
-        }
     }
 
     /// Keeps the fuzz target of these messages from trying something else.
