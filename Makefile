@@ -13,8 +13,7 @@ PROFILE := dev
 ifeq ($(filter dev optimized release,$(PROFILE)),)
 $(error PROFILE must be dev, optimized or release, not "$(PROFILE)")
 endif
-bench: PROFILE := release
-instructions: PROFILE := optimized
+bench instructions: PROFILE := optimized
 bench-%: PROFILE := optimized
 install dist: override PROFILE := release
 # Unlike other builds, these also mark uncommitted changes in `barque --version`.
@@ -78,7 +77,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -256,6 +255,15 @@ check: lint deny ## Check formatting, lints, dependencies and docs, and run all 
 fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+
+# The test hosts of these targets run the current Docker. BARQUE_DOCKERD=dockerd selects the machine's.
+ON_HOSTS := conformance drill drill-power drill-distance drill-postgresql \
+  bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle
+$(ON_HOSTS): override SUDO += env BARQUE_DOCKERD=$(or $(BARQUE_DOCKERD),$(DOCKER_CURRENT)/bin/dockerd)
+$(ON_HOSTS): dockerd
+
+dockerd:
+	@[ -n "$(BARQUE_DOCKERD)" ] || sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
 
 conformance-suite: ## Build Kubernetes' conformance tests and their images, as root
 	@$(call need,golang-1.19-go debootstrap busybox-static)
