@@ -3,6 +3,7 @@
 import json
 
 import node_resources
+import pod_namespaces
 from cluster import Cluster, claim, container, pod, prepare, reset, resource
 from lab import GATEWAY, OUTSIDE_ADDRESS, OUTSIDE_NAME, eventually, expect, expect_in
 
@@ -162,7 +163,8 @@ def restarts(cluster: Cluster) -> None:
     (machine,) = cluster.machines
     cluster.start(pod("steady", container()))
     main = node_resources.container_id(cluster, "steady")
-    containers = "docker ps --quiet --no-trunc"
+    # The filter leaves out the trial container of a starting agent.
+    containers = "docker ps --quiet --no-trunc --filter label=barque.io/uid"
     before, cursor = machine.run(containers), machine.run("journalctl --quiet --lines=0 --show-cursor").split()[-1]
     machine.run("systemctl stop barque-agent barque")
     expect_in(
@@ -237,6 +239,7 @@ def doctor_refuses_userns_remap(cluster: Cluster) -> None:
 
 SET_UP = [boot, install_tarball]
 CHECKS = [
+    pod_namespaces.namespaces,
     *node_resources.CHECKS,
     apparmor,
     seccomp_and_privileges,
