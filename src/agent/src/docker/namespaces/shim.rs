@@ -57,6 +57,7 @@ pub fn restore(data_dir: &Path) -> io::Result<()> {
     if is_executable && fs::read(&script)? == SCRIPT.as_bytes() {
         return Ok(());
     }
+    tracing::info!(path = %script.display(), "installing the script for containerd, which is missing or differs");
     let mut staged = tempfile::NamedTempFile::new_in(&links)?;
     staged.write_all(SCRIPT.as_bytes())?;
     staged.as_file().set_permissions(Permissions::from_mode(0o755))?;
