@@ -53,6 +53,7 @@ IMAGES = [
 EXPECTED = {
     r"ServiceAccounts should (mount an API token into pods|allow opting out of API token automount)": "waits for a Secret that service accounts have had no more since 1.24",
     r"Kubectl version should check is all data is printed": "wants the long form that kubectl dropped in 1.28",
+    r"kubectl describe prints relevant information for rc and pods": "wants a node's deprecated Kube-Proxy Version, which kubectl 1.36 does not print here; passes with 1.32",
     r"PublishOpenAPI .* works for CRD with validation schema": "wants the wording of kubectl's own validation; the server validates since 1.27",
     r"Daemon set .* should update pod when spec was updated and update strategy is RollingUpdate": "compares revisions with a creationTimestamp of null, which Kubernetes leaves out by now",
     r"Events API should ensure that an event can be fetched, patched": "patches the note of an Event, which Kubernetes no longer allows",
