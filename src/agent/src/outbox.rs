@@ -49,8 +49,11 @@ struct Inner {
     /// Pods that are being deleted.
     deleted: BTreeSet<String>,
     /// What was last sent again, against which shown status. The same is not
-    /// tried twice unless it had an effect in between.
+    /// tried twice before a `retry`, unless it had an effect in between.
     repeated: HashMap<String, u64>,
+    /// Shown statuses that `compare` could not act on. The leader sends each version only
+    /// once, so `retry` compares them again.
+    unchecked: BTreeMap<String, PodStatus>,
     events: VecDeque<AgentEvent>,
     /// Volumes whose data is gone, by uid.
     emptied: BTreeMap<String, ObjectRef>,
@@ -170,8 +173,11 @@ impl Outbox {
             {
                 inner.repeated.remove(uid);
             }
+            // It may be older than the status under way, or have overwritten it already.
+            inner.unchecked.insert(uid.to_owned(), shown.clone());
             return;
         }
+        inner.unchecked.remove(uid);
         let Some(update) = inner.confirmed.get(uid) else { return };
         let Ok(reported) = PodStatus::decode(&update.status) else { return };
         let (own, own_shown) = (own_part(reported, shown), own_part(shown.clone(), shown));
@@ -185,6 +191,8 @@ impl Outbox {
         (own.encode(), own_shown.encode()).hash(&mut hasher);
         let attempt = hasher.finish();
         if inner.repeated.insert(uid.to_owned(), attempt) == Some(attempt) {
+            // A repair and the next overwrite can arrive as one version.
+            inner.unchecked.insert(uid.to_owned(), shown.clone());
             return;
         }
         let Some(update) = inner.confirmed.remove(uid) else { return };
@@ -290,12 +298,18 @@ impl Outbox {
         inner.in_flight = None;
         inner.deferred.clear();
         inner.repeated.clear();
+        inner.unchecked.clear();
         drop(inner);
         self.changed.notify_one();
     }
 
-    /// Time to try refused statuses again.
+    /// Time to try refused and overwritten statuses again.
     pub fn retry(&self) {
+        let unchecked = std::mem::take(&mut self.inner.lock().unchecked);
+        for (uid, shown) in unchecked {
+            self.inner.lock().repeated.remove(&uid);
+            self.compare(&uid, &shown);
+        }
         let mut inner = self.inner.lock();
         if std::mem::take(&mut inner.deferred).is_empty() {
             return;
@@ -569,6 +583,48 @@ mod tests {
             let batch = outbox.next_batch().expect("repaired");
             outbox.compare("a", &shown("True"));
             outbox.receipt(&receipt(batch.sequence, vec![]));
+        }
+    }
+
+    /// Keeps out a running Pod that stays `NodeNotReady` after its node is back.
+    #[test]
+    fn an_overwrite_that_races_with_a_receipt_is_repaired_once() {
+        let check = |is_repair: bool, before_receipt: &[&str], after_receipt: &[&str]| {
+            let outbox = Outbox::default();
+            let show = |values: &[&str]| {
+                for ready in values {
+                    outbox.compare("a", &status(json!({"conditions": [{"type": "Ready", "status": ready}]})));
+                }
+            };
+            let ready = r#"{"conditions":[{"type":"Ready","status":"True"}]}"#;
+            if is_repair {
+                confirmed(&outbox, ready);
+                show(&["False"]);
+            } else {
+                outbox.report(update("a", ready));
+            }
+            let batch = outbox.next_batch().unwrap();
+            show(before_receipt);
+            outbox.retry();
+            outbox.receipt(&receipt(batch.sequence, vec![]));
+            show(after_receipt);
+            let mut repairs = 0;
+            for _ in 0..3 {
+                outbox.retry();
+                if let Some(batch) = outbox.next_batch() {
+                    outbox.receipt(&receipt(batch.sequence, vec![]));
+                    repairs += 1;
+                }
+            }
+            assert!(outbox.inner.lock().unchecked.is_empty());
+            repairs
+        };
+        for is_repair in [false, true] {
+            assert_eq!(check(is_repair, &["False"], &[]), 1);
+            assert_eq!(check(is_repair, &["True", "False"], &[]), 1);
+            assert_eq!(check(is_repair, &[], &["False"]), 1);
+            assert_eq!(check(is_repair, &["False", "True"], &[]), 0);
+            assert_eq!(check(is_repair, &["False"], &["True"]), 0);
         }
     }
 
