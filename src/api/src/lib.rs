@@ -25,6 +25,7 @@ pub mod patch;
 pub mod pod_move;
 pub mod policy;
 pub mod quota;
+pub mod rbd;
 pub mod removed;
 pub mod resource;
 pub mod selector;

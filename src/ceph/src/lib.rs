@@ -1,0 +1,12 @@
+//! Runs the distribution's `rbd` and `ceph`, and keeps an image's owner and writers in its metadata.
+//! See `docs/rfd/0029-ceph.md`.
+
+mod client;
+mod error;
+mod image;
+mod metadata;
+
+pub use client::{Client, Credential, Runner, TIMEOUT, check_monitor, check_name};
+pub use error::Error;
+pub use image::{Image, Info};
+pub use metadata::{Metadata, Writer};
