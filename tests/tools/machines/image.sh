@@ -22,7 +22,7 @@ rm -rf --one-file-system "$root" "$target/recipe" "$target/disk" "$target/key" "
 
 system=linux-image-amd64,linux-sysctl-defaults,systemd-sysv,systemd-resolved,dbus,udev,kmod,apparmor,procps,openssh-server
 node=docker.io,docker-cli,ca-certificates,iproute2,iptables,nftables,wireguard-tools
-tested=busybox-static,iperf3,needrestart,nfs-common,nfs-kernel-server,open-iscsi,tgt,sg3-utils,e2fsprogs,xfsprogs,quota,util-linux,fdisk
+tested=busybox-static,ceph-common,iperf3,needrestart,nfs-common,nfs-kernel-server,open-iscsi,tgt,sg3-utils,e2fsprogs,xfsprogs,quota,util-linux,fdisk
 # The initramfs only has to find a virtio disk, and is not compressed: an emulated CPU would unpack it at each boot.
 # shellcheck disable=SC2016 # the hook gets the directory as $1
 mmdebstrap --variant=apt --include="$system,$node,$tested" \
