@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::ceph::CephConfig;
 use crate::images::ImagesConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
@@ -26,6 +27,9 @@ pub struct Extensions {
     /// Whether an unfit master closes its clients' connections, besides ending their watches.
     #[serde(rename = "failover.drainUnfitMasters")]
     pub drain_unfit_masters: Option<bool>,
+    /// The Ceph behind the StorageClass `ceph`.
+    #[serde(rename = "volumes.ceph")]
+    pub ceph: Option<CephConfig>,
     /// Copies and pins of images.
     pub images: ImagesConfig,
     /// What joining nodes get.

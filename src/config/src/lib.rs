@@ -6,6 +6,7 @@
 mod admission;
 mod agent;
 mod autoscaling;
+mod ceph;
 pub mod cluster_settings;
 mod connections;
 mod extensions;
@@ -39,6 +40,7 @@ pub use barque_settings::{
     document, duties, source,
 };
 pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
+pub use ceph::CephConfig;
 pub use connections::ConnectionsConfig;
 pub use extensions::Extensions;
 pub use images::ImagesConfig;

@@ -116,6 +116,7 @@ impl Overlay {
         named.extend(overlay.publish.as_mut().and_then(|publish| publish.dns.as_mut()).map(|dns| &mut dns.key_file));
         let notifications = &mut extensions.notifications;
         named.extend(notifications.receivers_file.iter_mut().chain(&mut notifications.ca_file));
+        named.extend(extensions.ceph.as_mut().map(|ceph| &mut ceph.key_file));
         for file in named {
             let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
             *file = std::path::absolute(&base).unwrap_or(base);

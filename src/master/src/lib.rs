@@ -2,6 +2,7 @@
 //! addresses, and its connections to members and nodes. `barque-server` assembles them.
 
 pub mod access;
+pub mod ceph;
 pub mod agent_address;
 pub mod announce;
 pub mod error;

@@ -15,6 +15,8 @@ use barque_raft::KeyRing;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::ceph::Ceph;
+
 /// Rejects a TLS file without the right PEM block. Later stages would not know its name.
 /// A file that cannot be opened is left to them.
 pub fn check_pem(config: &ServerConfig) -> Result<(), ConfigError> {
@@ -88,6 +90,14 @@ pub fn receivers(extensions: &Extensions) -> Result<Receivers, ConfigError> {
 
 /// As [`check`], for the files that the later options name.
 pub fn check_extensions(extensions: &Extensions, dry_run: bool) -> Result<(), Problem> {
+    if dry_run
+        && let Some(ceph) = &extensions.ceph
+        && let Err(error) = std::fs::File::open(&ceph.key_file)
+    {
+        warn(&ceph.key_file, format!("volumes.ceph was not checked: {error}"));
+    } else {
+        Ceph::read(extensions)?;
+    }
     let options = &extensions.notifications;
     for path in options.receivers_file.iter().chain(&options.ca_file) {
         if dry_run && let Err(error) = std::fs::File::open(path) {

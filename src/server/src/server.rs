@@ -168,6 +168,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     master_names::ensure_in_certificate(&config, &World::system())?;
     barque_master::policy_files::check_pem(&config)?;
     let receivers = barque_master::policy_files::receivers(&settings.extensions)?;
+    let ceph = barque_master::ceph::Ceph::read(&settings.extensions)?;
     let previous_run = PreviousRun::read(&config.data_dir);
     let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
@@ -279,6 +280,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let volume_backups =
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
     all.push(volume_backups.duty());
+    all.push(barque_ceph_volumes::duty(ceph, store.clone()));
     all.push(shipping.duty());
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);

@@ -52,6 +52,7 @@ pub const NAMES: &[&str] = &[
     "persistentvolume-expander",
     "node-volumes",
     "nfs-volumes",
+    "ceph-volumes",
     "ephemeral-volume",
     "attachdetach",
     "persistentvolumeclaim-protection",

@@ -37,7 +37,7 @@ pub const SECTIONS: [&str; 13] = [
 ];
 
 /// Options whose file may hold a credential.
-const SECRET_FILES: [&str; 8] = [
+const SECRET_FILES: [&str; 9] = [
     "admission.imagePolicy.kubeconfig",
     "auth.authorization.webhook.kubeconfig",
     "auth.tokenFile",
@@ -46,6 +46,7 @@ const SECRET_FILES: [&str; 8] = [
     "backup.volumes.credentialsFile",
     "notifications.receiversFile",
     "publish.dns.keyFile",
+    "volumes.ceph.keyFile",
 ];
 const CA_FILES: [&str; 5] =
     ["acme.caFile", "auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile", "notifications.caFile"];
