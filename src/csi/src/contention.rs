@@ -43,8 +43,8 @@ impl Manager {
     }
 
     async fn check_attached(&self, volume: &Volume, own: &Record) -> Result<(), Error> {
-        let is_attachable = if volume.iscsi.is_some() {
-            volume.claim.is_some()
+        let is_attachable = if let Some(source) = &volume.built_in {
+            source.is_disk() && volume.claim.is_some()
         } else {
             volume.is_attachable(&api::driver_spec(&*self.host, &volume.source.driver).await?)
         };

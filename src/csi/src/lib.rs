@@ -1,5 +1,5 @@
 //! The node's side of CSI: registers drivers, and has them mount Pods' volumes
-//! at the paths that a kubelet uses. `iscsi` volumes have a built-in driver.
+//! at the paths that a kubelet uses. Some types of volume, such as `iscsi` and `rbd`, have a built-in driver.
 //!
 //! The [`Manager`] runs one task for each volume of each Pod, so a slow driver
 //! delays nothing else. Three rules protect the data:
@@ -11,6 +11,7 @@
 //! 3. Nothing is removed recursively.
 
 mod api;
+mod builtin;
 mod contention;
 mod driver;
 mod error;
@@ -21,8 +22,11 @@ mod manager;
 mod mount;
 mod node;
 mod paths;
+mod rbd;
 mod record;
 mod registry;
+mod release;
+mod source;
 mod stats;
 mod task;
 mod volume;
@@ -38,9 +42,11 @@ mod proto {
 
 pub use api::{Host, Request};
 pub use error::Error;
-pub use iscsi::{is_writable_iscsi, release_iscsi};
+pub use iscsi::is_writable_iscsi;
 pub use manager::{Manager, Settings};
 pub use record::recorded_mounts;
+pub use release::{release_built_in, release_iscsi};
+pub use source::is_writable_disk;
 pub use stats::{Usage, VolumeStats};
 pub use volume::Volume;
 

@@ -158,11 +158,11 @@ impl Task {
     /// Undoes whatever the record says may have happened. Needs no master, and
     /// writes nothing, so that it works on a full disk.
     pub async fn tear_down(&self) -> Result<(), Error> {
-        if let Some(disk) = self.record().iscsi {
-            return self.tear_down_iscsi(&disk).await;
+        let record = self.record();
+        if let Some(source) = record.built_in() {
+            return self.tear_down_built_in(Box::pin(source.unstage(&record, &self.manager.settings.state_dir))).await;
         }
         let _operation = self.operation.lock().await;
-        let record = self.record();
         // How many directories above each path belong to this mount.
         let (above_target, above_staging) = if record.block { (1, 0) } else { (4, 1) };
         if record.published {

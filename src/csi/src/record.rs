@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use barque_process::files;
 use serde::{Deserialize, Serialize};
 
-use crate::iscsi::Disk;
+use crate::source::BuiltIn;
 use crate::volume::digest;
-use crate::{Error, Volume, paths};
+use crate::{Error, Volume, iscsi, paths, rbd};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,7 +33,10 @@ pub struct Record {
     pub size: i64,
     /// Set for an `iscsi` volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub iscsi: Option<Disk>,
+    pub iscsi: Option<iscsi::Disk>,
+    /// Set for an `rbd` volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rbd: Option<rbd::Disk>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -53,7 +56,7 @@ pub fn recorded_mounts(state_dir: &Path) -> Result<Vec<PathBuf>, Error> {
 
 impl Record {
     pub fn new(root: &Path, volume: &Volume) -> Self {
-        Self {
+        let mut record = Self {
             pod_uid: volume.pod_uid().to_owned(),
             driver: volume.source.driver.clone(),
             handle: volume.source.volume_handle.clone(),
@@ -65,7 +68,23 @@ impl Record {
             published: false,
             ready: None,
             size: volume.size(),
-            iscsi: volume.iscsi.clone(),
+            iscsi: None,
+            rbd: None,
+        };
+        record.set_built_in(volume.built_in.clone());
+        record
+    }
+
+    /// `None` for a CSI volume.
+    pub fn built_in(&self) -> Option<BuiltIn> {
+        self.iscsi.clone().map(BuiltIn::Iscsi).or_else(|| self.rbd.clone().map(BuiltIn::Rbd))
+    }
+
+    pub fn set_built_in(&mut self, source: Option<BuiltIn>) {
+        match source {
+            None => {}
+            Some(BuiltIn::Iscsi(disk)) => self.iscsi = Some(disk),
+            Some(BuiltIn::Rbd(disk)) => self.rbd = Some(disk),
         }
     }
 

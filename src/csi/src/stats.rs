@@ -63,8 +63,8 @@ impl Manager {
     }
 
     async fn usage(&self, record: &Record) -> Result<Vec<VolumeUsage>, Error> {
-        if record.iscsi.is_some() {
-            return crate::iscsi::usage(record).await;
+        if record.built_in().is_some() {
+            return crate::builtin::task::usage(record).await;
         }
         let mut driver = self.registry.open(&record.driver).await?;
         if !driver.has(Capability::GetVolumeStats) {

@@ -84,7 +84,7 @@ impl Task {
                 },
             };
             if tokio::time::timeout(pause, self.wake.notified()).await.is_ok() {
-                (self.failures, self.polls) = (0, 0);
+                self.reset_backoff();
             }
         }
     }
@@ -114,10 +114,8 @@ impl Task {
 
     /// Mounts, republishes and expands as needed. Returns the time until the next round.
     async fn maintain(&mut self, volume: &Volume) -> Result<Duration, Error> {
-        if let Some(disk) = &volume.iscsi {
-            let pause = Box::pin(self.maintain_iscsi(volume, disk)).await?;
-            (self.failures, self.polls) = (0, 0);
-            return Ok(pause);
+        if let Some(source) = &volume.built_in {
+            return source.maintain(self, volume).await;
         }
         let spec = api::driver_spec(&self.host, &volume.source.driver).await?;
         let (first, republish) = (self.record().ready.is_none(), spec.flag("requiresRepublish"));
@@ -139,6 +137,10 @@ impl Task {
             Err(error) => self.failed("VolumeResizeFailed", "NodeExpandVolume.NodeExpandVolume", &error),
         };
         Ok(if republish { pause.min(REPUBLISH_PERIOD) } else { pause })
+    }
+
+    pub fn reset_backoff(&mut self) {
+        (self.failures, self.polls) = (0, 0);
     }
 
     fn retry(&mut self) -> Duration {

@@ -15,10 +15,10 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::driver::Capability;
-use crate::iscsi::Disk;
 use crate::proto::access_mode::Mode;
 use crate::proto::volume_capability::AccessType;
 use crate::proto::{AccessMode, Empty, MountVolume, VolumeCapability};
+use crate::source::BuiltIn;
 use crate::{Error, Strings};
 
 const PLUGIN_DIR: &str = "plugins/kubernetes.io/csi";
@@ -31,7 +31,7 @@ pub fn bytes(quantity: &str) -> i64 {
     Quantity::parse(quantity).map_or(0, Quantity::value)
 }
 
-/// One CSI or iSCSI volume of one Pod.
+/// One volume of one Pod, with a CSI driver or a built-in one.
 #[derive(Debug, Clone, Default)]
 pub struct Volume {
     /// Its names in `spec.volumes`: a Pod may list a claim more than once.
@@ -47,8 +47,8 @@ pub struct Volume {
     pub(crate) capacity: String,
     pub(crate) access_modes: Vec<String>,
     pub(crate) mount_options: Vec<String>,
-    /// Set for an `iscsi` volume, whose `source` only identifies it.
-    pub(crate) iscsi: Option<Disk>,
+    /// Set for a built-in driver, for which `source` only identifies the volume.
+    pub(crate) built_in: Option<BuiltIn>,
 }
 
 impl Volume {
@@ -76,10 +76,9 @@ impl Volume {
     }
 
     fn inline(pod: &Pod, entry: &core::Volume) -> Option<Self> {
-        if let Some(source) = &entry.iscsi {
-            let disk = Disk::inline(pod, source);
-            let (name, source, read_only) = (entry.name.clone(), disk.as_csi(), disk.read_only);
-            return Some(Self { name, source, read_only, iscsi: Some(disk), ..Self::default() });
+        if let Some(built_in) = BuiltIn::inline(pod, entry) {
+            let (name, source, read_only) = (entry.name.clone(), built_in.as_csi(), built_in.is_read_only());
+            return Some(Self { name, source, read_only, built_in: Some(built_in), ..Self::default() });
         }
         let csi = entry.csi.clone()?;
         let namespace = pod.metadata.namespace.clone();
@@ -104,13 +103,13 @@ impl Volume {
         };
         let volume = bound.get(&claim)?;
         let spec = volume.spec.as_ref()?;
-        let iscsi = Disk::persistent(pod, spec);
+        let built_in = BuiltIn::persistent(pod, volume);
         Some(Self {
-            source: spec.csi.clone().or_else(|| iscsi.as_ref().map(Disk::as_csi))?,
+            source: spec.csi.clone().or_else(|| built_in.as_ref().map(BuiltIn::as_csi))?,
             name: volume.metadata.name.clone()?,
             claim: Some(claim),
-            read_only: read_only || iscsi.as_ref().is_some_and(|disk| disk.read_only),
-            iscsi,
+            read_only: read_only || built_in.as_ref().is_some_and(BuiltIn::is_read_only),
+            built_in,
             block: spec.volume_mode.as_deref() == Some("Block"),
             capacity: spec.capacity.as_ref().and_then(|all| Some(all.get("storage")?.0.clone())).unwrap_or_default(),
             access_modes: spec.access_modes.clone().unwrap_or_default(),
@@ -143,16 +142,16 @@ impl Volume {
         let (name, uid) = (&self.name, self.pod_uid());
         root.join(if self.block {
             format!("{PLUGIN_DIR}/volumeDevices/publish/{name}/{uid}")
-        } else if self.iscsi.is_some() {
-            format!("pods/{uid}/volumes/kubernetes.io~iscsi/{name}")
+        } else if let Some(source) = &self.built_in {
+            format!("pods/{uid}/volumes/kubernetes.io~{}/{name}", source.plugin())
         } else {
             format!("pods/{uid}/volumes/kubernetes.io~csi/{name}/mount")
         })
     }
 
     pub(crate) fn staging(&self, root: &Path) -> PathBuf {
-        root.join(if let Some(disk) = &self.iscsi {
-            format!("plugins/kubernetes.io/iscsi/{}/globalmount", disk.name())
+        root.join(if let Some(source) = &self.built_in {
+            format!("plugins/kubernetes.io/{}/{}/globalmount", source.plugin(), source.name())
         } else if self.block {
             format!("{PLUGIN_DIR}/volumeDevices/staging/{}", self.name)
         } else {

@@ -10,12 +10,12 @@ use barque_api::k8s_openapi::api::core::v1::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::failure::Failure;
 use crate::Strings;
+use crate::builtin::failure::Failure;
+use crate::builtin::filesystem::FILE_SYSTEMS;
 use crate::volume::digest;
 
 const DEFAULT_PORT: u16 = 3260;
-const FILE_SYSTEMS: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
 /// RFC 7143, section 4.2.7.1.
 const MAX_NAME_BYTES: usize = 223;
 /// open-iscsi truncates longer values.

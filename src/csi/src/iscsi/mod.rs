@@ -8,18 +8,14 @@
 //! 2. A reservation is taken from another node only for a new mount.
 //! 3. Nothing is unmounted lazily, and a session ends only when the kernel has let go of its device.
 
-mod blank;
 mod disk;
-mod failure;
-mod filesystem;
 mod lun;
 mod reservation;
 mod session;
 mod stage;
-mod system;
 mod task;
 #[cfg(test)]
 mod tests;
 
 pub use disk::{Disk, is_writable_iscsi};
-pub use task::{release_iscsi, usage};
+pub use task::lun_of;

@@ -9,10 +9,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use super::failure::Failure;
 use super::lun::Lun;
-use super::system::{self, blocking};
 use crate::Error;
+use crate::builtin::failure::Failure;
+use crate::builtin::system::{self, blocking};
 use crate::volume::digest;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -193,7 +193,7 @@ impl Lun {
         arguments.push(device.as_str());
         let mut attentions = 0;
         loop {
-            match system::run(&*self.runner, "sg_persist", &arguments, TIMEOUT).await {
+            match system::run(&*self.mounter.runner, "sg_persist", &arguments, TIMEOUT).await {
                 Err(Failure::Program { status: UNIT_ATTENTION, .. }) if attentions < MAX_UNIT_ATTENTIONS => {
                     attentions += 1;
                 }

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::disk::{Portal, chap_settings};
-use super::failure::Failure;
 use super::lun::Lun;
-use super::system::{accept, blocking};
 use crate::Strings;
+use crate::builtin::failure::Failure;
+use crate::builtin::system::{accept, blocking};
 
 /// Where builds of open-iscsi keep their records.
 const DATABASES: [&str; 2] = ["etc/iscsi", "var/lib/iscsi"];

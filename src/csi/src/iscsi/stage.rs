@@ -1,16 +1,14 @@
 //! The order of the steps that make a logical unit usable on a node, and of those that give it up.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
-
-use super::failure::Failure;
 use super::lun::Lun;
 use super::reservation::{Access, Notice};
 use super::session::names;
-use super::system::blocking;
+use crate::builtin::blank;
+use crate::builtin::failure::Failure;
+use crate::builtin::filesystem::flush_if_idle;
+use crate::builtin::system::blocking;
 use crate::{Error, Strings};
 
 impl Lun {
@@ -39,11 +37,17 @@ impl Lun {
             let rescan = self.in_sysfs(&device).join("device/rescan");
             blocking("write", &rescan, |rescan| std::fs::write(rescan, "1")).await?;
         }
-        if self.block {
-            self.bind(&device, &self.staging, false).await?;
+        if self.mounter.block {
+            self.mounter.bind(&device, &self.staging, false).await?;
         } else {
-            self.prepare_file_system(&device, access.write).await?;
-            self.mount_file_system(&device, mount_options).await?;
+            let (mounter, disk) = (&self.mounter, &self.disk);
+            if !mounter.check_file_system(&device, &disk.fs_type, access.write).await? {
+                blank::check(&device).await?;
+                let program = format!("mkfs.{}", disk.fs_type);
+                tracing::info!(iqn = disk.iqn, lun = disk.lun, program, "formatting a blank iSCSI volume");
+                mounter.format(&device, &disk.fs_type).await?;
+            }
+            mounter.mount(&device, &self.staging, &disk.fs_type, mount_options, disk.read_only).await?;
         }
         Ok(notice)
     }
@@ -69,7 +73,7 @@ impl Lun {
 
     /// Undoes as much of [`Lun::stage`] as has happened.
     pub async fn unstage(&self) -> Result<(), Failure> {
-        self.unmount(&self.staging, 1).await?;
+        self.mounter.unmount(&self.staging, 1).await?;
         let session = self.session().await?;
         if let Some(session) = session {
             if let Some(device) = &session.device {
@@ -94,22 +98,4 @@ impl Lun {
         let holders = self.in_sysfs(device).join("holders");
         Ok(!blocking("read", &holders, names).await?.is_empty())
     }
-}
-
-/// Flushes a device, or returns false if the kernel has it mounted or claimed. A failed flush is only
-/// logged: the kernel has dropped those pages, so they cannot reach the target later.
-async fn flush_if_idle(device: &Path) -> Result<bool, Failure> {
-    blocking("flush", device, |device| {
-        let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
-        let flushed = match rustix::fs::open(device, flags, Mode::empty()) {
-            Err(Errno::BUSY) => return Ok(false),
-            Err(errno) => Err(std::io::Error::from(errno)),
-            Ok(descriptor) => File::from(descriptor).sync_all(),
-        };
-        if let Err(error) = flushed {
-            tracing::warn!(device = %device.display(), %error, "cannot flush an iSCSI device");
-        }
-        Ok(true)
-    })
-    .await
 }

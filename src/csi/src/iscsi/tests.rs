@@ -16,10 +16,13 @@ use barque_process::run::RunError;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::failure::Failure;
+use super::disk::Disk;
 use super::lun::Lun;
 use super::reservation::{Access, Notice, key_of};
-use super::system::Runner;
+use crate::builtin::failure::Failure;
+use crate::builtin::mounter::Mounter;
+use crate::builtin::system::Runner;
+use crate::source::BuiltIn;
 use crate::{Error, Strings, Volume};
 
 const IQN: &str = "iqn.2026-01.org.example:disk";
@@ -201,14 +204,18 @@ fn volume(fields: Value) -> Volume {
     Volume::of(&Arc::new(typed::from_value(pod).unwrap()), &BTreeMap::new()).remove(0)
 }
 
+fn disk(volume: Volume) -> Disk {
+    let Some(BuiltIn::Iscsi(disk)) = volume.built_in else { panic!("not an iSCSI volume") };
+    disk
+}
+
 fn lun(fake: &Arc<Fake>, fields: Value) -> Lun {
     Lun {
-        disk: volume(fields).iscsi.unwrap(),
-        block: false,
+        disk: disk(volume(fields)),
         staging: fake.path("staging/globalmount"),
         marker: fake.path("reserved"),
         root: fake.root.path().to_owned(),
-        runner: Arc::<Fake>::clone(fake),
+        mounter: Mounter { block: false, runner: Arc::<Fake>::clone(fake) },
     }
 }
 
@@ -230,7 +237,7 @@ fn fields_are_checked_and_the_secret_is_in_the_pods_namespace() {
     let inline = volume(json!({"readOnly": true}));
     assert!(inline.read_only);
     assert_eq!(inline.target(Path::new("/k")), Path::new("/k/pods/u/volumes/kubernetes.io~iscsi/v"));
-    assert_eq!(inline.iscsi.unwrap().secret, Some(("n".to_owned(), "chap".to_owned())));
+    assert_eq!(disk(inline).secret, Some(("n".to_owned(), "chap".to_owned())));
     for (field, value) in [
         ("iqn", "iqn.2026-01.org.example:a/../b"),
         ("iscsiInterface", "-o"),
@@ -238,7 +245,7 @@ fn fields_are_checked_and_the_secret_is_in_the_pods_namespace() {
         ("fsType", "ntfs"),
         ("targetPortal", "a:b"),
     ] {
-        let failure = volume(json!({field: value})).iscsi.unwrap().check().unwrap_err().to_string();
+        let failure = disk(volume(json!({field: value}))).check().unwrap_err().to_string();
         assert!(failure.starts_with(&format!("iscsi.{field} ")), "{failure}");
     }
     assert!(key_of("a") != key_of("b") && key_of("a") >> 48 == OWN >> 48);

@@ -1,4 +1,4 @@
-//! Why an iSCSI volume is not mounted, or not released.
+//! Why a volume of a built-in driver is not mounted, or not released.
 
 use std::io;
 use std::path::PathBuf;
@@ -33,8 +33,8 @@ pub enum Failure {
     NoDevice(i32),
     #[error("{} is in use on this node, by a mount, multipathd, LVM or another program", .0.display())]
     Busy(PathBuf),
-    #[error("another Pod on this node uses the same iqn and lun with different settings")]
-    Conflict,
+    #[error("another Pod on this node uses the same {0} with different settings")]
+    Conflict(&'static str),
     #[error("the device holds {found}, but fsType is {wanted}; it is left unchanged")]
     OtherContent { found: String, wanted: String },
     #[error("the device has no file system, but holds data at byte {0}; it is not formatted")]
