@@ -40,6 +40,7 @@ pub mod uniqueness;
 pub mod validation;
 pub mod volume_dumps;
 pub mod volume_move;
+pub mod volume_properties;
 pub mod volume_restore;
 pub mod yaml;
 
