@@ -46,13 +46,11 @@ impl Existing {
         }
         // Pods that have ended count only for a service without others.
         nodes.extend(live);
-        let defaults = classes.iter().filter(|class| class["metadata"]["annotations"][DEFAULT_CLASS] == "true");
-        let newest = defaults.max_by_key(|class| class["metadata"]["creationTimestamp"].as_str());
         Self {
             is_known: true,
             claims: claims.iter().filter_map(claim).collect(),
             nodes,
-            has_other_default: newest
+            has_other_default: default_class(classes)
                 .is_some_and(|class| class["provisioner"] != barque_api::node_volumes::PROVISIONER),
             jobs: BTreeSet::new(),
         }
@@ -66,6 +64,12 @@ impl Existing {
     pub(crate) fn lacks(&self, claim: &str) -> bool {
         self.is_known && !self.has(claim)
     }
+}
+
+/// The StorageClass of a claim that names none.
+pub fn default_class(classes: &[Value]) -> Option<&Value> {
+    let defaults = classes.iter().filter(|class| class["metadata"]["annotations"][DEFAULT_CLASS] == "true");
+    defaults.max_by_key(|class| class["metadata"]["creationTimestamp"].as_str())
 }
 
 /// Whether a Pod or Pod template has a claim or a `hostPath`.

@@ -23,6 +23,7 @@ pub struct Layout {
     per_node: BTreeSet<String>,
     /// By service.
     anchors: BTreeMap<String, Anchors>,
+    companions: Vec<BTreeSet<String>>,
 }
 
 impl Layout {
@@ -59,6 +60,7 @@ impl Layout {
                 continue;
             }
             let (mut claims, mut paths, mut has_data) = (BTreeSet::new(), Vec::new(), false);
+            let mut rbd_claims = BTreeSet::new();
             for mount in &mounts {
                 let path = match (&mount.source, layout.volume(project, mount)?) {
                     (Source::Host(path), _) => pins::data_path(path),
@@ -71,7 +73,9 @@ impl Layout {
                     }
                     (_, Some((volume, _))) => {
                         has_data |= existing.has(&volume);
-                        if !custom.contains(&volume) && !existing.has_other_default {
+                        if project.choices.classes.is_rbd(&volume, wanted_class(project, mount)) {
+                            rbd_claims.insert(volume);
+                        } else if !custom.contains(&volume) && !existing.has_other_default {
                             claims.insert(volume);
                         }
                         None
@@ -82,9 +86,10 @@ impl Layout {
                 paths.extend(path.map(|path| (path, !mount.read_only)));
             }
             let nodes = existing.nodes.get(&object_name(name)).filter(|_| has_data).cloned().unwrap_or_default();
-            candidates.push(Candidate { name, service, claims, paths, nodes, anchors: Anchors::new() });
+            candidates.push(Candidate { name, service, claims, rbd_claims, paths, nodes, anchors: Anchors::new() });
         }
         pins::assign(&mut candidates, existing);
+        layout.companions = pins::companions(&candidates);
         layout.anchors = candidates.into_iter().map(|it| (it.name.to_owned(), it.anchors)).collect();
         Ok(layout)
     }
@@ -120,6 +125,19 @@ impl Layout {
     pub fn anchors(&self, service: &str) -> Anchors {
         self.anchors.get(service).cloned().unwrap_or_default()
     }
+
+    /// The services that must share a node with this one, itself included.
+    pub fn companions(&self, service: &str) -> Option<&BTreeSet<String>> {
+        self.companions.iter().find(|group| group.contains(&object_name(service)))
+    }
+}
+
+fn wanted_class<'a>(project: &'a Project<'_>, mount: &'a Mount<'_>) -> Option<&'a str> {
+    let definition = match &mount.source {
+        Source::Named(key) => &project.root.value["volumes"][key],
+        _ => mount.item.value,
+    };
+    definition["x-storage-class"].as_str()
 }
 
 fn shared_by(files: &dyn Files, mount: &Mount<'_>) -> Option<String> {

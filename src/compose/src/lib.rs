@@ -10,6 +10,7 @@
 
 mod binds;
 mod build;
+mod classes;
 mod confine;
 mod container;
 mod dockerfile;
@@ -52,6 +53,7 @@ use std::{fmt, io};
 use serde_json::Value;
 
 pub use build::{Build, OptionalBuild};
+pub use classes::Classes;
 pub use confine::CONFINED;
 pub use existing::{Existing, holds_data};
 pub use identity::{environment, project_name};
@@ -122,6 +124,8 @@ pub struct Choices {
     pub images: BTreeMap<String, String>,
     /// Accepts writable bind mounts of sources that the image has, and of configuration.
     pub adapts_bind_mounts: bool,
+    /// The StorageClasses that it has found.
+    pub classes: Classes,
 }
 
 /// The result of [`convert_with`].

@@ -2,6 +2,7 @@
 //!
 //! An *anchor* is a small node-local claim that a Pod names but does not mount. The scheduler
 //! puts all Pods with that claim on one node, and neither an update nor a rollback deletes it.
+//! An anchor would keep services on Ceph from failing over, so those get [`companions`] instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use crate::existing::{ADOPTED, Existing, SELECTED_NODE};
 use crate::mounts::name_for;
 use crate::node::Node;
+use crate::project::object_name;
 
 /// Paths that belong to whichever node runs the Pod.
 const NODE_PATHS: [&str; 5] = ["/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
@@ -24,6 +26,8 @@ pub struct Candidate<'a> {
     pub service: Node<'a>,
     /// Its node-local claims, anchors included.
     pub claims: BTreeSet<String>,
+    /// Its claims on Ceph, which any one node can mount.
+    pub rbd_claims: BTreeSet<String>,
     /// Its paths on the node, and whether it writes to each.
     pub paths: Vec<(PathBuf, bool)>,
     /// The nodes on which it has data.
@@ -77,9 +81,22 @@ pub fn assign(candidates: &mut [Candidate<'_>], existing: &Existing) {
     for path in &written {
         pin_path(candidates, path, existing);
     }
-    for (members, claims) in groups(candidates) {
+    for (members, claims) in groups(candidates.iter().map(|candidate| &candidate.claims)) {
         pin_group(candidates, &members, &claims, existing);
     }
+}
+
+/// The Kubernetes names of each set of services that claims on Ceph link. If all have a claim in common, the
+/// scheduler keeps them together by itself.
+pub fn companions(candidates: &[Candidate<'_>]) -> Vec<BTreeSet<String>> {
+    let mut all = Vec::new();
+    for (members, claims) in groups(candidates.iter().map(|candidate| &candidate.rbd_claims)) {
+        let is_common = |claim: &String| members.iter().all(|index| candidates[*index].rbd_claims.contains(claim));
+        if members.len() > 1 && !claims.iter().any(is_common) {
+            all.push(members.iter().map(|index| object_name(candidates[*index].name)).collect());
+        }
+    }
+    all
 }
 
 /// All services that see a path share its anchor, except those that already have their data elsewhere.
@@ -113,11 +130,11 @@ fn pin_path(candidates: &mut [Candidate<'_>], path: &Path, existing: &Existing) 
 }
 
 /// The indexes and claims of each set of candidates that shared claims link.
-fn groups(candidates: &[Candidate<'_>]) -> Vec<(Vec<usize>, BTreeSet<String>)> {
+fn groups<'a>(claims_of_each: impl Iterator<Item = &'a BTreeSet<String>>) -> Vec<(Vec<usize>, BTreeSet<String>)> {
     let mut groups: Vec<(Vec<usize>, BTreeSet<String>)> = Vec::new();
-    for (index, candidate) in candidates.iter().enumerate() {
-        let (mut members, mut claims) = (vec![index], candidate.claims.clone());
-        for (linked, theirs) in groups.extract_if(.., |(_, theirs)| !theirs.is_disjoint(&candidate.claims)) {
+    for (index, own) in claims_of_each.enumerate() {
+        let (mut members, mut claims) = (vec![index], own.clone());
+        for (linked, theirs) in groups.extract_if(.., |(_, theirs)| !theirs.is_disjoint(own)) {
             members.extend(linked);
             claims.extend(theirs);
         }

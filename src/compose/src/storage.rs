@@ -208,7 +208,7 @@ impl Storage {
         let pod =
             images.pod_with_data(owner, mount.target).filter(|_| mount.of_image.is_some() && existing.lacks(name));
         let node = pod.map(|pod| &pod.node).or(existing.claims.get(name).and_then(Option::as_ref));
-        let mut object = claim(&mount.item)?;
+        let mut object = claim(project, name, &mount.item)?;
         object["metadata"]["annotations"] = json!({
             CLAIMED_FOR: mount.of_image.as_ref().map(|owner| format!("{owner}:{}", mount.target)),
             SELECTED_NODE: node, ADOPTED: node.map(|_| "true"),
@@ -396,7 +396,8 @@ fn own_volume(
     if layout.is_per_node(&volume) {
         item.warn(format!("each node has a volume of its own, in {}", per_node_path(project, &volume)));
     } else {
-        project.add(item, name, claim(definition)?)?;
+        let object = claim(project, &volume, definition)?;
+        project.add(item, name, object)?;
     }
     Ok(reference(project, layout, &volume))
 }
@@ -413,11 +414,13 @@ fn memory(size: Option<String>) -> Value {
     json!({"emptyDir": {"medium": "Memory", "sizeLimit": size}})
 }
 
-fn claim(definition: &Node<'_>) -> Result<Value, Error> {
+fn claim(project: &Project<'_>, name: &str, definition: &Node<'_>) -> Result<Value, Error> {
+    let class = definition.option("x-storage-class");
+    project.choices.classes.check(name, &class)?;
     let size = definition.option("x-size").size()?.unwrap_or_else(|| DEFAULT_CLAIM_SIZE.to_owned());
     Ok(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {
         "accessModes": ["ReadWriteOnce"],
-        "storageClassName": definition.option("x-storage-class").text()?,
+        "storageClassName": class.text()?,
         "resources": {"requests": {"storage": size}},
     }}))
 }

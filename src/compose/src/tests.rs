@@ -1,6 +1,7 @@
 //! Compose text in; objects, warnings or an error out.
 
 mod build;
+mod ceph;
 mod files;
 mod images;
 mod ingress;

@@ -1,6 +1,6 @@
 //! A service as a Deployment, DaemonSet or Job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use barque_api::compose::{NODE_LABEL, PROBE_VARIABLES};
 use barque_api::names::{dns_label, qualified_name};
@@ -14,7 +14,7 @@ use crate::names::{self, Names};
 use crate::network::{self, Address, Ports};
 use crate::node::Node;
 use crate::order::{self, DEPENDS_ON};
-use crate::project::{Project, checksum, object_name};
+use crate::project::{NAME_LABEL, PROJECT_LABEL, Project, checksum, object_name};
 use crate::restart::{self, Restart};
 use crate::storage::Storage;
 use crate::{Error, container, ingress, signal};
@@ -69,6 +69,9 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let (mut container, probe_has_variables) =
         container::convert(project, name, service, kind == "Job", &mut storage.inputs)?;
     let mut pod = pod(service)?;
+    if let Some(services) = plan.layout.companions(name) {
+        pod["affinity"]["podAffinity"] = pod_affinity(project, services);
+    }
     let stop_signal = signal::read(service)?;
     let is_unique = is_single && storage.writes_data();
     let is_exclusive = storage.is_stateful()
@@ -286,6 +289,16 @@ fn pod(service: &Node<'_>) -> Result<Value, Error> {
         pod["dnsPolicy"] = json!("ClusterFirstWithHostNet");
     }
     Ok(pod)
+}
+
+/// The first Pod of these services chooses a node, and the others follow.
+fn pod_affinity(project: &Project<'_>, services: &BTreeSet<String>) -> Value {
+    let selector = json!({
+        "matchLabels": {PROJECT_LABEL: project.name},
+        "matchExpressions": [{"key": NAME_LABEL, "operator": "In", "values": services}],
+    });
+    let term = json!({"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"});
+    json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]})
 }
 
 fn affinity(constraints: &Node<'_>) -> Result<Value, Error> {

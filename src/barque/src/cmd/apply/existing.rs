@@ -3,7 +3,7 @@
 use barque_admin::call::Options;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::validation::Fields as _;
-use barque_compose::{Conversion, Existing, Images, PER_NODE_VOLUMES, holds_data};
+use barque_compose::{Classes, Conversion, Existing, Images, PER_NODE_VOLUMES, holds_data};
 use barque_process::errln;
 use futures::{StreamExt as _, TryStreamExt as _};
 use reqwest::Method;
@@ -68,9 +68,9 @@ pub async fn read_workloads(remote: &Remote, namespace: &str, objects: &[Value])
 }
 
 /// Makes no request for a project without claims, host paths and Jobs.
-pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, RemoteError> {
+pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<(Existing, Classes), RemoteError> {
     let (namespace, of_project) = scope(conversion);
-    let mut existing = read_data(remote, conversion, &namespace, &of_project).await?;
+    let (mut existing, classes) = read_data(remote, conversion, &namespace, &of_project).await?;
     if conversion.converted.objects.iter().any(|object| object["kind"] == "Job") {
         let jobs = match list(remote, &format!("/apis/batch/v1/namespaces/{namespace}/jobs?{of_project}")).await {
             Err(RemoteError::Refused { code: 403, message }) => {
@@ -82,7 +82,7 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<Existing, 
         let staying = jobs.iter().map(|job| &job["metadata"]).filter(|job| job["deletionTimestamp"].is_null());
         existing.jobs = staying.filter_map(|job| job["name"].as_str()).map(str::to_owned).collect();
     }
-    Ok(existing)
+    Ok((existing, classes))
 }
 
 /// The Services in the project's namespace, and whether that is a team's. The apply reports a lack of rights.
@@ -118,17 +118,17 @@ async fn read_data(
     conversion: &Conversion,
     namespace: &str,
     of_project: &str,
-) -> Result<Existing, RemoteError> {
+) -> Result<(Existing, Classes), RemoteError> {
     let objects = &conversion.converted.objects;
     if !objects.iter().any(|object| holds_data(&object["spec"]["template"])) {
-        return Ok(Existing::of(&[], &[], &[]));
+        return Ok((Existing::of(&[], &[], &[]), Classes::default()));
     }
     let claims = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
     let claims = match list(remote, &claims).await {
         // Without the list, a global service could be given new directories in place of its claim.
         Err(RemoteError::Refused { code: 403, message }) if !objects.iter().any(has_per_node_volume) => {
             errln!("Warning: cannot look for the project's existing data: {message}");
-            return Ok(Existing::default());
+            return Ok((Existing::default(), Classes::default()));
         }
         claims => claims?,
     };
@@ -145,7 +145,7 @@ async fn read_data(
         Err(RemoteError::Refused { code: 403, .. }) => Vec::new(),
         classes => classes?,
     };
-    Ok(Existing::of(&claims, &pods, &classes))
+    Ok((Existing::of(&claims, &pods, &classes), Classes::of(&claims, &classes)))
 }
 
 fn has_per_node_volume(workload: &Value) -> bool {

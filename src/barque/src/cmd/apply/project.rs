@@ -249,7 +249,8 @@ impl Project {
     pub async fn convert_for(&mut self, remote: Option<&Remote>, images: &Images) -> Result<Conversion, ApplyError> {
         let mut options = self.options.clone();
         if let Some(remote) = remote {
-            options.existing = existing::read(remote, &self.converted(&self.options, images)?).await?;
+            let draft = self.converted(&self.options, images)?;
+            (options.existing, self.choices.classes) = existing::read(remote, &draft).await?;
         }
         let mut conversion = self.converted(&options, images)?;
         if let Some(remote) = remote.filter(|_| self.input.namespace.is_none())
