@@ -28,7 +28,8 @@ const OF_THE_NODE: [&str; 15] = [
     "/var/log",
     "/var/run",
 ];
-const SOURCES: [&str; 4] = ["\"hostPath\"", "\"nfs\"", "\"iscsi\"", "\"csi\""];
+const SOURCES: [&str; 7] =
+    ["\"hostPath\"", "\"nfs\"", "\"iscsi\"", "\"csi\"", "\"rbd\"", "\"cephfs\"", "\"glusterfs\""];
 
 /// Where a volume's data is, if it outlives the Pod and can be written.
 fn place(volume: &Value) -> Option<String> {
@@ -40,6 +41,15 @@ fn place(volume: &Value) -> Option<String> {
             || matches!(field("hostPath", "type"), Some("Socket" | "CharDevice"))
             || OF_THE_NODE.iter().any(|system| path.starts_with(system));
         return (!is_of_node).then(|| text.to_owned());
+    }
+    if let Some(image) = field("rbd", "image") {
+        return Some(format!("rbd:{}/{image}", field("rbd", "pool").unwrap_or("rbd")));
+    }
+    if volume["cephfs"].is_object() && volume["cephfs"]["readOnly"] != true {
+        return Some(format!("cephfs:{}", field("cephfs", "path").unwrap_or("/")));
+    }
+    if let Some(path) = field("glusterfs", "path") {
+        return Some(format!("glusterfs:{path}"));
     }
     let share = field("nfs", "server").zip(field("nfs", "path")).map(|(server, path)| format!("{server}:{path}"));
     share.or_else(|| field("iscsi", "iqn").or(field("csi", "driver")).map(str::to_owned))
@@ -79,4 +89,24 @@ pub fn all(snapshot: &Snapshot) -> BTreeMap<String, BTreeSet<String>> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn inline_ceph_and_gluster_volumes_count_unless_read_only() {
+        for (kind, mut source, expected) in [
+            ("rbd", json!({"pool": "fast", "image": "db"}), "rbd:fast/db"),
+            ("cephfs", json!({"monitors": ["a"]}), "cephfs:/"),
+            ("glusterfs", json!({"endpoints": "e", "path": "media"}), "glusterfs:media"),
+        ] {
+            assert_eq!(place(&json!({kind: source})).as_deref(), Some(expected));
+            source["readOnly"] = json!(true);
+            assert_eq!(place(&json!({kind: source})), None);
+        }
+    }
 }

@@ -41,7 +41,7 @@ pub fn warnings(snapshot: &Snapshot) -> Vec<String> {
         .collect()
 }
 
-/// A volume on NFS, iSCSI or a CSI driver as a node-local one that has no node yet.
+/// A volume on network storage as a node-local one that has no node yet.
 pub fn as_node_local(volume: &Object) -> Object {
     let kept =
         KEPT_FIELDS.iter().filter_map(|field| Some(((*field).to_owned(), volume.get(&["spec", field])?.clone())));

@@ -54,6 +54,12 @@ pub fn is_lost(request: &PlanRequest, claim: &Claim) -> bool {
         || claim.volume.as_ref().is_some_and(|it| is_absent(it) && it.annotation(volume_move::MOVE).is_none())
 }
 
+/// Whether it is on storage that often runs on the cluster's own machines. The plan cannot tell whether that is gone.
+fn may_share_the_loss(claim: &Claim) -> bool {
+    let is_on = |source: &str| claim.volume.as_ref().is_some_and(|volume| volume.get(&["spec", source]).is_some());
+    ["rbd", "cephfs", "glusterfs"].into_iter().any(is_on)
+}
+
 /// An anchor of a path stands for the data of a bind mount. That of a group only keeps claims together.
 fn is_group_anchor(snapshot: &Snapshot, claim: &Claim) -> bool {
     let is_named_alike = |path: &String| path.to_lowercase().starts_with("/group");
@@ -147,6 +153,11 @@ pub fn plan(snapshot: &Snapshot, request: &PlanRequest, all: Vec<Surveyed>) -> R
     }
     if let Some(s3) = &request.config.s3 {
         (plan.bucket, plan.endpoint) = (s3.location(), s3.endpoint.clone());
+    }
+    if !request.is_copy && all.iter().any(|found| may_share_the_loss(&found.claim)) {
+        let warning = "claims on Ceph or Gluster are not restored; if that storage is lost too, \
+                       see docs/operate/volume-backups.md#after-the-loss-of-ceph";
+        plan.warnings.push(warning.to_owned());
     }
     for mut found in all {
         let Some(mut volume) = found.claim.volume.as_deref().cloned() else { continue };

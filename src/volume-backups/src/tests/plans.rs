@@ -108,6 +108,21 @@ fn a_copy_mounts_none_of_its_originals_volumes() {
 }
 
 #[test]
+fn a_restore_keeps_an_rbd_image_and_a_copy_has_no_trace_of_it() {
+    for is_copy in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.claim("db", json!({}), json!({barque_api::rbd::IMAGE_ID: "1"}));
+        cluster.edit(VOLUMES, "", "db", |it| {
+            it["metadata"]["finalizers"] = json!([barque_api::rbd::PROVISIONER]);
+            it["spec"] = json!({"claimRef": {"uid": "db"}, "rbd": {"image": "db"}});
+        });
+        assert_eq!(plan(&mut cluster, is_copy).to_string().contains("#after-the-loss-of-ceph"), !is_copy);
+        let volume = json!(cluster.snapshot.find(VOLUMES, "", "db").unwrap().object().0).to_string();
+        assert_eq!(volume.contains("rbd"), !is_copy, "{volume}");
+    }
+}
+
+#[test]
 fn claims_that_pods_link_go_to_one_node() {
     let mut cluster = Cluster::new();
     for (name, node) in [("media", "b"), ("static", "a")] {
