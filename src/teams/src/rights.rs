@@ -18,7 +18,7 @@ pub const VERB: &str = "use";
 pub enum Right {
     /// Pods for which a node may reset itself.
     Fencing,
-    /// `nfs` volumes in a Pod, which can name any export.
+    /// `nfs`, `rbd`, `cephfs` and `glusterfs` volumes in a Pod, which can name any server.
     Nfs,
     /// `iscsi` volumes in a Pod, which can name any disk.
     Iscsi,
@@ -28,10 +28,12 @@ pub enum Right {
     AnyAddress,
     /// Downloading a backup of the cluster. It counts only cluster-wide.
     Backups,
+    /// `rbd` and `cephfs` volumes in a Pod that name no Secret, and so use a Ceph key in the node's files.
+    NodeKeys,
 }
 
 impl Right {
-    /// Those that a RoleBinding can grant.
+    /// Those that `barque cluster team allow` grants.
     pub const OF_NAMESPACE: [Self; 5] = [Self::Fencing, Self::Nfs, Self::Iscsi, Self::ExternalIps, Self::AnyAddress];
 
     /// Its name in a role's `resources`.
@@ -43,9 +45,21 @@ impl Right {
             Self::ExternalIps => "externalips",
             Self::AnyAddress => "anyaddress",
             Self::Backups => "backups",
+            Self::NodeKeys => "nodekeys",
         }
     }
 }
+
+/// The right that a type of inline volume needs, and its description in a refusal.
+const VOLUMES: [(Right, &str, &str); 7] = [
+    (Right::Nfs, "nfs", "an nfs volume"),
+    (Right::Iscsi, "iscsi", "an iscsi volume"),
+    (Right::Nfs, "rbd", "an rbd volume"),
+    (Right::Nfs, "cephfs", "a cephfs volume"),
+    (Right::Nfs, "glusterfs", "a glusterfs volume"),
+    (Right::NodeKeys, "rbd", "an rbd volume without a secretRef"),
+    (Right::NodeKeys, "cephfs", "a cephfs volume without a secretRef"),
+];
 
 /// The rights that a Pod needs beyond its earlier version, each with what needs it. `template` is the path of a
 /// workload's Pod template, or empty.
@@ -56,9 +70,10 @@ pub fn for_pod(new: &Object, old: Option<&Object>, template: &[&str]) -> Vec<(Ri
     if is_fenced(new) && !old.is_some_and(is_fenced) {
         needed.push((Right::Fencing, "fencing"));
     }
-    for (right, source, what) in [(Right::Nfs, "nfs", "an nfs volume"), (Right::Iscsi, "iscsi", "an iscsi volume")] {
+    for (right, source, what) in VOLUMES {
         let had = old.map_or(&[][..], |old| of_pod(old, template, &["spec"]).list("volumes"));
-        let mut sources = of_pod(new, template, &["spec"]).list("volumes").iter().filter_map(|it| it.given(source));
+        let sources = of_pod(new, template, &["spec"]).list("volumes").iter().filter_map(|it| it.given(source));
+        let mut sources = sources.filter(|it| right != Right::NodeKeys || it.at("secretRef").text("name").is_empty());
         if sources.any(|wanted| had.iter().all(|volume| volume.at(source) != wanted)) {
             needed.push((right, what));
         }

@@ -192,6 +192,21 @@ fn only_what_a_write_adds_needs_a_right() {
 }
 
 #[test]
+fn the_right_to_mount_gives_no_key_of_the_node() {
+    for (volume, expected) in [
+        (json!({"glusterfs": {"path": "v"}}), vec![Right::Nfs]),
+        (json!({"rbd": {"keyring": "/etc/ceph/keyring", "secretRef": {"name": "s"}}}), vec![Right::Nfs]),
+        (json!({"cephfs": {"secretRef": {"name": "s"}}}), vec![Right::Nfs]),
+        (json!({"rbd": {"image": "i"}}), vec![Right::Nfs, Right::NodeKeys]),
+        (json!({"cephfs": {"secretRef": {"name": ""}}}), vec![Right::Nfs, Right::NodeKeys]),
+    ] {
+        let pod = object("team", "p", json!({"spec": {"volumes": [volume]}}));
+        let needed: Vec<Right> = rights::for_pod(&pod, None, &[]).into_iter().map(|(right, _)| right).collect();
+        assert_eq!(needed, expected, "{volume}");
+    }
+}
+
+#[test]
 fn advice_is_only_for_teams_and_only_what_helps() {
     let mut snapshot = Snapshot::default();
     annotate(&mut snapshot, "plain", json!({}));

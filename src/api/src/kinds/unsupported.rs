@@ -23,17 +23,14 @@ const PATTERNS: &[&str] = &[
     "spec.volumes[*].awsElasticBlockStore",
     "spec.volumes[*].azureDisk",
     "spec.volumes[*].azureFile",
-    "spec.volumes[*].cephfs",
     "spec.volumes[*].cinder",
     "spec.volumes[*].fc",
     "spec.volumes[*].flexVolume",
     "spec.volumes[*].flocker",
     "spec.volumes[*].gcePersistentDisk",
-    "spec.volumes[*].glusterfs",
     "spec.volumes[*].photonPersistentDisk",
     "spec.volumes[*].portworxVolume",
     "spec.volumes[*].quobyte",
-    "spec.volumes[*].rbd",
     "spec.volumes[*].scaleIO",
     "spec.volumes[*].storageos",
     "spec.volumes[*].vsphereVolume",
@@ -46,9 +43,9 @@ const CONTAINER_LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralCo
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnsupportedField {
-    /// As the manual lists it: `spec.volumes[*].rbd`.
+    /// As the manual lists it: `spec.volumes[*].fc`.
     pub pattern: &'static str,
-    /// As the Pod has it: `spec.volumes[2].rbd`.
+    /// As the Pod has it: `spec.volumes[2].fc`.
     pub path: String,
 }
 

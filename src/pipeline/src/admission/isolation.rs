@@ -91,6 +91,11 @@ impl Admission for NamespaceIsolation {
             _ => (Vec::new(), Wanted::default()),
         };
         if let Some((right, what)) = needed.into_iter().find(|(right, _)| !self.has(request, *right)) {
+            if right == Right::NodeKeys {
+                return Err(refuse(&format_args!(
+                    "{what} would use the node's own Ceph key; name a Secret with yours"
+                )));
+            }
             let right = right.resource();
             return Err(refuse(&format_args!(
                 "{what} reaches beyond the namespace, and needs the right to {VERB} {right}.{GROUP}; \

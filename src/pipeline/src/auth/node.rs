@@ -403,6 +403,7 @@ mod tests {
                 {"name": "b", "projected": {"sources": [{"configMap": {"name": "c2"}}]}},
                 {"name": "c", "persistentVolumeClaim": {"claimName": "data"}},
                 {"name": "d", "ephemeral": {}},
+                {"name": "e", "cephfs": {"secretRef": {"name": "cephfs"}}},
             ],
         }});
         let volume = json!({"spec": {"claimRef": {"namespace": "a", "name": "data"},
@@ -412,7 +413,13 @@ mod tests {
             "azureFile": {"secretName": "share"}}});
         let made_up = json!({"metadata": {"annotations": {MIRROR: "x"}},
             "spec": {"nodeName": "n1", "volumes": [{"secret": {"secretName": "s8"}}]}});
+        let image = |claim: &str| {
+            json!({"spec": {"claimRef": {"namespace": "a", "name": claim},
+                "rbd": {"secretRef": {"namespace": "ceph", "name": claim}}}})
+        };
         let snapshot = snapshot(&[
+            ("persistentvolumes", "", "image", image("data")),
+            ("persistentvolumes", "", "unused", image("unused")),
             ("pods", "a", "mine", pod),
             ("pods", "a", "other", json!({"spec": {"nodeName": "n2", "volumes": [{"secret": {"secretName": "s9"}}]}})),
             ("pods", "a", "static", made_up),
@@ -429,6 +436,9 @@ mod tests {
             "list core configmaps a/c2",
             "get core secrets sys/stage",
             "get core secrets a/share",
+            "get core secrets a/cephfs",
+            "get core secrets ceph/data",
+            "get core endpoints a/gluster",
             "get core persistentvolumeclaims a/data",
             "get core persistentvolumeclaims a/mine-d",
             "patch core persistentvolumeclaims/status a/data",
@@ -467,6 +477,7 @@ mod tests {
             ("get core secrets sys/attach", "no relationship found between node 'n1' and this object"),
             ("get core secrets sys/share", "no relationship found between node 'n1' and this object"),
             ("get core secrets b/s1", "no relationship found between node 'n1' and this object"),
+            ("get core secrets ceph/unused", "no relationship found between node 'n1' and this object"),
             ("list core secrets a/", "No Object name found"),
             ("update core secrets a/s1", "can only read resources of this type"),
             ("list core persistentvolumes /", "can only get individual resources of this type"),
