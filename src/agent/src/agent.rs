@@ -83,6 +83,9 @@ impl Agent {
         let _all = shutdown.clone().drop_guard();
         let result = match options.runtime.clone() {
             RuntimeOptions::Docker(docker) => follow_address(&options, &extensions, &docker, &shutdown).await,
+            RuntimeOptions::Simulated(_) if extensions.provider_id.is_some() => {
+                Err(AgentError::Options { option: "providerID", problem: "requires the Docker runtime".to_owned() })
+            }
             RuntimeOptions::Simulated(simulated) => run_simulated(&options, simulated, &shutdown).await,
         };
         shutdown.cancel();
@@ -199,6 +202,7 @@ async fn run_docker(
         .annotations
         .get_or_insert_default()
         .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
+    object.spec.get_or_insert_default().provider_id.clone_from(&extensions.provider_id);
     named_user::offer(&mut object);
     crate::pods::node_volumes::offer_backups(&mut object);
     crate::pods::compose::offer(&mut object);

@@ -28,6 +28,7 @@ const MACHINE_LABELS: [&str; 6] = [
 ];
 /// Labels of this domain are out of nodes' reach.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io/";
+const PROVIDER_ID: &[&str] = &["spec", "providerID"];
 
 /// Why an agent's Node object is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -101,7 +102,7 @@ pub fn create(agent: &Object, now: Timestamp) -> Object {
     node
 }
 
-/// The merge patch of metadata for a node that exists; none if all is well.
+/// The merge patch of metadata, and of a first `providerID`, for a node that exists; none if all is well.
 #[must_use]
 pub fn metadata_patch(stored: &Object, agent: &Object) -> Option<Value> {
     let empty = Map::new();
@@ -132,7 +133,8 @@ pub fn metadata_patch(stored: &Object, agent: &Object) -> Option<Value> {
     if last != *wanted {
         annotations.insert(AGENT_LABELS.to_owned(), Value::String(Value::Object(wanted.clone()).to_string()));
     }
-    if labels.is_empty() && annotations.is_empty() {
+    let adds_id = stored.text(PROVIDER_ID).is_empty() && !agent.text(PROVIDER_ID).is_empty();
+    if labels.is_empty() && annotations.is_empty() && !adds_id {
         return None;
     }
     let mut metadata = json!({"uid": stored.uid()});
@@ -142,7 +144,22 @@ pub fn metadata_patch(stored: &Object, agent: &Object) -> Option<Value> {
     if !annotations.is_empty() {
         metadata["annotations"] = Value::Object(annotations);
     }
-    Some(json!({"metadata": metadata}))
+    let mut patch = json!({"metadata": metadata});
+    if adds_id {
+        patch["spec"] = json!({"providerID": agent.text(PROVIDER_ID)});
+    }
+    Some(patch)
+}
+
+/// The warning for an agent whose `providerID` is not its Node's. Refusing the agent would evict its Pods.
+pub(crate) fn provider_id_conflict(stored: &Object, agent: &Object) -> Option<String> {
+    let (kept, wanted) = (stored.text(PROVIDER_ID), agent.text(PROVIDER_ID));
+    (!kept.is_empty() && !wanted.is_empty() && kept != wanted).then(|| {
+        format!(
+            "the agent's option providerID is {wanted:?}, but the Node has {kept:?}, which cannot be changed; \
+             correct the option, or remove the node and join it again"
+        )
+    })
 }
 
 /// `status` of an object, empty if absent.
@@ -290,6 +307,23 @@ mod tests {
         let mut agent = agent(json!({}));
         agent.set(&["spec"], json!({"podCIDR": "10.244.1.0/25", "podCIDRs": ["10.244.1.0/25"], "providerID": "p"}));
         assert_eq!(stored(&agent).get(&["spec"]), Some(&json!({"providerID": "p"})));
+    }
+
+    #[test]
+    fn a_provider_id_is_set_once() {
+        let with = |id: &str| {
+            let mut agent = agent(json!({}));
+            agent.set(PROVIDER_ID, json!(id));
+            agent
+        };
+        for (kept, wanted, is_set, conflicts) in
+            [("", "a", true, false), ("a", "a", false, false), ("a", "", false, false), ("a", "b", false, true)]
+        {
+            let (node, agent) = (stored(&with(kept)), with(wanted));
+            let spec = metadata_patch(&node, &agent).map(|patch| patch["spec"].clone());
+            assert_eq!(spec, is_set.then(|| json!({"providerID": wanted})));
+            assert_eq!(provider_id_conflict(&node, &agent).is_some(), conflicts);
+        }
     }
 
     #[test]

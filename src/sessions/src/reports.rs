@@ -325,7 +325,7 @@ pub async fn refresh_node(
     let name = agent.name();
     let write = |kind| Write { resource: NODES, namespace: String::new(), name: name.to_owned(), kind };
     let mut last = None;
-    for _ in 0..ATTEMPTS {
+    for attempt in 0..ATTEMPTS {
         let now = active.context.world.now();
         let snapshot = active.context.store.view().snapshot();
         // A Node that was deleted during an earlier attempt must not be created again.
@@ -335,8 +335,23 @@ pub async fn refresh_node(
             None => WriteKind::Create(node::create(agent, now)),
             Some(stored) => {
                 // All nodes come to a new leader at once, and nearly all as they were.
-                let known =
-                    stored.excerpt(|part, field| part == "status" || matches!(field, "labels" | "annotations")).object;
+                let known = stored
+                    .excerpt(|part, field| part == "status" || matches!(field, "labels" | "annotations" | "providerID"))
+                    .object;
+                if attempt == 0
+                    && let Some(message) = node::provider_id_conflict(&known, agent)
+                {
+                    warn!(node = name, "{message}");
+                    let event = AgentEvent {
+                        name: name.to_owned(),
+                        kind: "Node".to_owned(),
+                        r#type: "Warning".to_owned(),
+                        reason: "ProviderIDConflict".to_owned(),
+                        message,
+                        ..AgentEvent::default()
+                    };
+                    Box::pin(record(active, name, vec![event])).await;
+                }
                 if let Some(patch) = node::metadata_patch(&known, agent) {
                     WriteKind::Patch(patch)
                 } else {

@@ -19,6 +19,9 @@ pub struct AgentExtensions {
     /// Whether new Pods do without a sandbox container where the engine allows it (RFD 0028).
     #[serde(rename = "mountNamespaces")]
     pub mount_namespaces: bool,
+    /// The Node's `spec.providerID`, by which a cloud's CSI driver finds the machine.
+    #[serde(rename = "providerID")]
+    pub provider_id: Option<String>,
 }
 
 impl AgentExtensions {
@@ -27,6 +30,10 @@ impl AgentExtensions {
 
     /// Checks what the types do not.
     pub fn check(&self) -> Result<(), AgentError> {
+        if self.provider_id.as_ref().is_some_and(|id| id.is_empty() || id.contains(char::is_whitespace)) {
+            let problem = "expected an ID without spaces, such as hcloud://123456".to_owned();
+            return Err(AgentError::Options { option: "providerID", problem });
+        }
         Ok(())
     }
 }
