@@ -26,6 +26,7 @@ mod rbd;
 mod record;
 mod registry;
 mod release;
+mod shares;
 mod source;
 mod stats;
 mod task;

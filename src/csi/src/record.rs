@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::BuiltIn;
 use crate::volume::digest;
-use crate::{Error, Volume, iscsi, paths, rbd};
+use crate::{Error, Volume, iscsi, paths, rbd, shares};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -37,6 +37,9 @@ pub struct Record {
     /// Set for an `rbd` volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rbd: Option<rbd::Disk>,
+    /// Set for a `cephfs` or `glusterfs` volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<shares::Share>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -70,6 +73,7 @@ impl Record {
             size: volume.size(),
             iscsi: None,
             rbd: None,
+            share: None,
         };
         record.set_built_in(volume.built_in.clone());
         record
@@ -77,7 +81,8 @@ impl Record {
 
     /// `None` for a CSI volume.
     pub fn built_in(&self) -> Option<BuiltIn> {
-        self.iscsi.clone().map(BuiltIn::Iscsi).or_else(|| self.rbd.clone().map(BuiltIn::Rbd))
+        let disk = self.iscsi.clone().map(BuiltIn::Iscsi).or_else(|| self.rbd.clone().map(BuiltIn::Rbd));
+        disk.or_else(|| self.share.clone().map(BuiltIn::Share))
     }
 
     pub fn set_built_in(&mut self, source: Option<BuiltIn>) {
@@ -85,6 +90,7 @@ impl Record {
             None => {}
             Some(BuiltIn::Iscsi(disk)) => self.iscsi = Some(disk),
             Some(BuiltIn::Rbd(disk)) => self.rbd = Some(disk),
+            Some(BuiltIn::Share(share)) => self.share = Some(share),
         }
     }
 

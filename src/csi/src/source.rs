@@ -8,24 +8,27 @@ use barque_api::k8s_openapi::api::core::v1::{self as core, CSIPersistentVolumeSo
 use crate::builtin::failure::Failure;
 use crate::record::Record;
 use crate::task::Task;
-use crate::{Error, Volume, iscsi, rbd};
+use crate::{Error, Volume, iscsi, rbd, shares};
 
 /// Pods share a staged volume only if all of this is equal.
 #[derive(Debug, Clone, PartialEq)]
 pub enum BuiltIn {
     Iscsi(iscsi::Disk),
     Rbd(rbd::Disk),
+    Share(shares::Share),
 }
 
 impl BuiltIn {
     pub fn inline(pod: &Pod, entry: &core::Volume) -> Option<Self> {
         let found = entry.iscsi.as_ref().map(|source| Self::Iscsi(iscsi::Disk::inline(pod, source)));
+        let found = found.or_else(|| shares::Share::inline(pod, entry).map(Self::Share));
         found.or_else(|| entry.rbd.as_ref().map(|source| Self::Rbd(rbd::Disk::inline(pod, source))))
     }
 
     pub fn persistent(pod: &Pod, volume: &PersistentVolume) -> Option<Self> {
         let spec = volume.spec.as_ref()?;
         let found = iscsi::Disk::persistent(pod, spec).map(Self::Iscsi);
+        let found = found.or_else(|| shares::Share::persistent(pod, volume).map(Self::Share));
         found.or_else(|| rbd::Disk::persistent(pod, volume).map(Self::Rbd))
     }
 
@@ -34,6 +37,7 @@ impl BuiltIn {
         match self {
             Self::Iscsi(disk) => disk.as_csi(),
             Self::Rbd(disk) => disk.as_csi(),
+            Self::Share(share) => share.as_csi(),
         }
     }
 
@@ -42,6 +46,7 @@ impl BuiltIn {
         match self {
             Self::Iscsi(disk) => disk.read_only,
             Self::Rbd(disk) => disk.read_only,
+            Self::Share(share) => share.read_only,
         }
     }
 
@@ -55,6 +60,7 @@ impl BuiltIn {
         match self {
             Self::Iscsi(_) => "iscsi",
             Self::Rbd(_) => "rbd",
+            Self::Share(share) => share.plugin(),
         }
     }
 
@@ -63,6 +69,7 @@ impl BuiltIn {
         match self {
             Self::Iscsi(disk) => disk.name(),
             Self::Rbd(disk) => disk.name(),
+            Self::Share(share) => share.id.clone(),
         }
     }
 
@@ -70,6 +77,7 @@ impl BuiltIn {
     pub async fn maintain(&self, task: &mut Task, volume: &Volume) -> Result<Duration, Error> {
         let pause = match self {
             Self::Iscsi(disk) => Box::pin(task.maintain_iscsi(volume, disk)).await?,
+            Self::Share(share) => Box::pin(task.maintain_share(volume, share)).await?,
             // It counts the failures to grow a mounted volume.
             Self::Rbd(disk) => return Box::pin(task.maintain_rbd(volume, disk)).await,
         };
@@ -81,6 +89,7 @@ impl BuiltIn {
     pub async fn unstage(&self, record: &Record, state_dir: &Path) -> Result<(), Failure> {
         match self {
             Self::Iscsi(disk) => iscsi::lun_of(record, disk, state_dir).unstage().await,
+            Self::Share(_) => Ok(shares::wait_for_exit(&record.target).await?),
             Self::Rbd(disk) => rbd::Stage::new(record, disk, state_dir).unstage().await,
         }
     }

@@ -63,6 +63,9 @@ impl Manager {
     }
 
     async fn usage(&self, record: &Record) -> Result<Vec<VolumeUsage>, Error> {
+        if record.share.is_some() {
+            crate::shares::probe(&record.target).await?;
+        }
         if record.built_in().is_some() {
             return crate::builtin::task::usage(record).await;
         }

@@ -67,6 +67,15 @@ impl Mounter {
         Ok(())
     }
 
+    /// Unmounts without a look at the mount point, which would wait for the server.
+    pub async fn unmount_share(&self, path: &Path) -> Result<(), Failure> {
+        if paths::is_mounted(path)? {
+            let text = path.display().to_string();
+            self.run("umount", &["--no-canonicalize", "--internal-only", text.as_str()]).await?;
+        }
+        Ok(())
+    }
+
     /// Unmounts, and removes the mount point with up to `parents` empty directories above it.
     pub async fn unmount(&self, path: &Path, parents: usize) -> Result<(), Failure> {
         if paths::is_mounted(path)? {

@@ -80,6 +80,9 @@ impl Task {
 
 /// Removes a Pod's mount point, with the directories above it that belong to it.
 pub async fn unpublish(record: &Record) -> Result<(), Failure> {
+    if record.share.is_some() {
+        Mounter::new(false).unmount_share(&record.target).await?;
+    }
     Mounter::new(record.block).unmount(&record.target, if record.block { 1 } else { 3 }).await
 }
 
