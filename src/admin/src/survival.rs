@@ -89,9 +89,9 @@ pub struct ZoneReport {
 pub struct ResourceReport {
     /// How it would fare.
     pub fate: Fate,
-    /// `VirtualIP` for the API's, `Service`, `Ingress` or `PersistentVolumeClaim`.
+    /// `VirtualIP` for the API's, `Service`, `Ingress`, `CephPool` or `PersistentVolumeClaim`.
     pub kind: String,
-    /// Its namespace; "" for the API's virtual IP.
+    /// Its namespace; "" for the API's virtual IP and for a pool.
     pub namespace: String,
     /// Its name.
     pub name: String,

@@ -1,5 +1,7 @@
 //! The masters' part in Ceph RBD volumes. See `docs/rfd/0029-ceph.md`.
 
+pub mod health;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -25,6 +27,6 @@ impl Duty for CephVolumes {
 
     async fn run(&self, context: DutyContext) {
         let images = context.token.revoked();
-        tokio::join!(images);
+        tokio::join!(images, health::run(self.ceph.as_ref(), &context));
     }
 }

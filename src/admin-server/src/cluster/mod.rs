@@ -21,6 +21,7 @@ mod replace;
 mod revoke;
 mod status;
 mod survive;
+mod survive_ceph;
 mod survive_failover;
 mod survive_images;
 mod survive_resources;

@@ -22,6 +22,7 @@ use barque_store::{Event, EventKind, Snapshot, Store};
 use serde_json::Value;
 
 use super::ClusterPaths;
+use super::survive_ceph::CephCheck;
 use super::survive_failover::stateful_pods;
 use super::survive_images::{ImageNotes, check_stateful_pods, confine};
 use super::survive_resources::{Loss, VirtualIps};
@@ -37,6 +38,14 @@ struct Workload {
 struct PodOf {
     workload: Workload,
     info: PodInfo,
+}
+
+impl PodOf {
+    /// Its workload's namespace, kind and name, and its own name, if it has a node.
+    fn bound(&self) -> Option<((&str, &str, &str), &str)> {
+        let Workload { namespace, kind, name } = &self.workload;
+        self.info.node.is_some().then_some(((namespace.as_str(), kind.as_str(), name.as_str()), &*self.info.name.name))
+    }
 }
 
 fn controller(object: &Object) -> Option<(String, String)> {
@@ -324,11 +333,16 @@ impl ClusterPaths {
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
         let leadership = *self.store.leadership().borrow();
         let (epoch, has_fence_command) = (Epoch::of(leadership.term.0).0, !self.config.fencing.command.is_empty());
+        let (outlook, members) = (self.ceph_outlook(&snapshot), self.store.members());
         let report = move || {
             let mut stateful_pods = stateful_pods(&snapshot, epoch, has_fence_command);
             check_stateful_pods(&mut stateful_pods, &images);
             let zones = report(&snapshot, &survey, leader.as_deref(), &profiles, &virtual_ips, &images);
-            (SurvivalReport { stateful_pods, ..zones }, barque_teams::review::review(&snapshot))
+            let mut report = SurvivalReport { stateful_pods, ..zones };
+            let ceph = CephCheck { snapshot: &snapshot, outlook: outlook.as_ref() };
+            ceph.check_stateful_pods(&mut report);
+            ceph.check_zones(&mut report, &members, &nodes(&snapshot), pods(&snapshot).iter().filter_map(PodOf::bound));
+            (report, barque_teams::review::review(&snapshot))
         };
         let report = tokio::task::spawn_blocking(report).await;
         let (report, review) = report.map_err(|error| StatusError::internal(error.to_string()))?;

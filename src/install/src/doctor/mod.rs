@@ -5,6 +5,7 @@ mod engine;
 mod host;
 mod machine;
 mod peers;
+mod rbd;
 mod report;
 mod watchdog;
 mod watchdog_trial;
@@ -200,6 +201,7 @@ pub async fn examine(
         let is_encrypted =
             barque_agent::stored_topology(&node.data_dir).is_some_and(|it| it.settings.encryption().is_some());
         report.findings.push(wireguard::check(is_encrypted).await);
+        report.findings.extend(rbd::check().await);
         report.findings.extend(sandbox(&node.data_dir));
     }
     report.findings.extend(in_cluster(installed, target.server).await);

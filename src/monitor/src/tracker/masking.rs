@@ -31,6 +31,7 @@ pub fn masks(present: &Finding, missing: &Finding) -> bool {
         (Finding::NOT_CHECKED, area) => area == missing.area && (present.objects.is_empty() || shares_node()),
         // A master that has just restarted gets time for its first backup.
         ("BackupFailing", area) => code == "BackupOld" && area == missing.area,
+        ("CephUnreachable" | "CephKeyRefused", _) => code.starts_with("Ceph"),
         ("NodeNotReady", _) => shares_node(),
         ("MasterDown", _) => OF_RUNNING_MASTER.contains(&code) && present.subject == missing.subject,
         // It counts the findings that were too many to list.
@@ -58,6 +59,7 @@ mod tests {
             ("NodeNotReady//a", "PodsNotReplaced/Zone/a", false),
             ("MasterDown/m1", "MasterDiskFull/m1", true),
             ("MasterDown/m2", "MasterDiskFull/m1", false),
+            ("CephUnreachable/ceph", "CephFull/rbd", true),
             ("BackupFailing/", "BackupOld/", true),
             ("NotChecked//a", "VolumeMissing/db/a", true),
             ("NotChecked//a", "DatastoreQuotaExceeded/", false),

@@ -31,6 +31,8 @@ tables! {
     RESTART_LOCKS: "restartlocks.barque", Drop, Cluster, Value;
     /// What the leader's loops fail at. It is named after the first loop that had such a record.
     LOOP_FAILURES: "publishfailures.barque", Drop, Cluster, Value;
+    /// What the leader last saw of Ceph.
+    CEPH_HEALTH: "cephhealth.barque", Drop, Cluster, Value;
     /// The findings that have lasted, and who has been told of them.
     INCIDENTS: "incidents.barque", Drop, Cluster, Value;
     /// What the leader's monitor has recorded, and the receivers that fail.

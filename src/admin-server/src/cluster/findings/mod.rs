@@ -142,6 +142,11 @@ impl ClusterPaths {
         }
         // Last, because workloads join the findings of their causes.
         barque_process::blocking::in_place(|| {
+            let ceph = self.ceph_outlook(&snapshot);
+            if let Some(ceph) = &ceph {
+                ceph.add_to(health);
+            }
+            health.findings.extend(barque_ceph_volumes::health::node_findings(&snapshot, ceph.is_some()));
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));
             if let Err(error) = barque_shipping::add_findings(health, &snapshot, self.world.now()) {
                 health.findings.push(undecodable(Area::Workloads, &error));

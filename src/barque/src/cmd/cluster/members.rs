@@ -238,6 +238,7 @@ fn summary_text(health: &Health) -> String {
     for (area, title, otherwise) in areas {
         let _ = writeln!(text, "{title}: {}.", health.summary.get(&area).map_or(otherwise, String::as_str));
     }
+    text.extend(health.summary.get(&Area::Storage).map(|line| format!("{line}.\n")));
     let _ = match health.operations.len() {
         0 => writeln!(text, "Operations: none is unfinished."),
         count => writeln!(text, "Operations: {count} unfinished; see `barque cluster operations`."),
@@ -263,6 +264,11 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
     let Reply { body: mut survival, mut json, .. } = remote.call(GetSurvival {}).await?;
     let cluster = status(remote, production).await?;
     let single = single_endpoint(remote.server(), &cluster.json).await;
+    let mut above = String::new();
+    if let Some(line) = cluster.body.health.as_ref().and_then(|health| health.summary.get(&Area::Storage)) {
+        let _ = writeln!(above, "{line}.");
+        json["storage"] = json!(line);
+    }
     let (mut below, mut failures) = (String::new(), None);
     if production {
         let report = checklist::check(remote, cluster, &survival, single.is_some()).await;
@@ -274,7 +280,7 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
         survival.report.warnings.extend(single);
         *warnings = json!(survival.report.warnings);
     }
-    output.print(&json, format!("{}{below}", survival_text(&survival.report)).trim_end());
+    output.print(&json, format!("{above}{}{below}", survival_text(&survival.report)).trim_end());
     remote.learn().await;
     failures.map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }

@@ -41,7 +41,11 @@ pub fn resources_text(out: &mut String, resources: &[ResourceReport], limit: usi
             Fate::Reduced => "degraded",
             Fate::Kept => "fails over",
         };
-        let owner = if namespace.is_empty() { "API" } else { namespace };
+        let owner = match namespace.as_str() {
+            "" if kind == "CephPool" => "storage",
+            "" => "API",
+            namespace => namespace,
+        };
         let _ = writeln!(out, "  {fate}: {owner} {kind}/{name}: {why}");
     }
     if resources.len() > limit {
