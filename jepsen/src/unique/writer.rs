@@ -92,7 +92,8 @@ impl Kind {
             "terminationGracePeriodSeconds": GRACE_SECONDS,
         }});
         if self.is_fenced() {
-            template["metadata"]["annotations"] = json!({"barque.dev/failover": "fence"});
+            template["metadata"]["annotations"] =
+                json!({"barque.dev/failover": "fence", "barque.dev/shared-paths": "/"});
         }
         let mut spec = json!({"replicas": 1, "selector": {"matchLabels": labels}, "template": template});
         if self.is_stateful_set() {

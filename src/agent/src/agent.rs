@@ -248,6 +248,7 @@ async fn run_docker(
         term = held.highest_term,
         "starting the agent"
     );
+    let storage = docker::storage_report::Reporter::new(&runtime, options, &mut object).await;
     let pressure = Manager::new(&runtime, options, &info, &mut object).await;
     let member = Member::new(options.node_name.clone(), object, Arc::clone(&as_runtime), outbox, Some(state), held);
     runtime.report_fencing(&keeper, options, Arc::clone(&member));
@@ -255,7 +256,10 @@ async fn run_docker(
     let tasks = TaskTracker::new();
     tasks.spawn(Arc::clone(&member).keep(shutdown.clone()));
     network.start(Arc::clone(&member)).await;
-    tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), shutdown.clone()));
+    let (tick, reported) = (Arc::clone(&storage.due), Arc::clone(&member));
+    tasks.spawn(docker::inventory::report(Arc::clone(&member), client.clone(), tick, shutdown.clone()));
+    let reporting = unless_copy(member.verdicts(), move || Arc::clone(&storage).run(Arc::clone(&reported)));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(reporting));
     stop.arm(&pressure, &member);
     tasks.spawn(pressure.run(Arc::clone(&member)));
     let fencing = Arc::clone(&keeper.fencing);

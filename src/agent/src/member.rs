@@ -434,6 +434,13 @@ impl Member {
         edit(inner.node.status.get_or_insert_default());
     }
 
+    /// Sets an annotation of the Node that later sessions announce. Returns whether it has changed.
+    pub(crate) fn annotate(&self, key: &str, value: &str) -> bool {
+        let mut inner = self.inner.try_lock().unwrap_or_else(|| blocking::in_place(|| self.inner.lock()));
+        let before = inner.node.metadata.annotations.get_or_insert_default().insert(key.to_owned(), value.to_owned());
+        before.as_deref() != Some(value)
+    }
+
     /// Version of the assignment held.
     pub fn assignment_version(&self) -> u64 {
         self.version.load(Ordering::Relaxed)

@@ -5,6 +5,7 @@
 pub(crate) mod claims;
 mod container;
 mod empty_dir;
+pub(crate) mod host_paths;
 mod kubelet_dir;
 pub(crate) mod nfs;
 pub(crate) mod node_local;
@@ -179,6 +180,9 @@ impl SetUp<'_> {
     fn volume(&self, path: &Path, volume: &Volume, warnings: &mut Vec<String>) -> Result<(), String> {
         let Self { data_dir, desired, runtime, .. } = *self;
         let text = |error: io::Error| error.to_string();
+        if let Some(path) = host_paths::watched(data_dir, desired, volume) {
+            host_paths::verify(data_dir, path).map_err(|error| error.to_string())?;
+        }
         if volume.image.is_some() || volume.nfs.is_some() || volume.csi.is_some() || volume.iscsi.is_some() {
             // The content comes from the engine or a driver.
             Ok(())

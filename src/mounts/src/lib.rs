@@ -23,5 +23,5 @@ pub use mount::{
     bind_for_reading, bind_without_links, is_mount_point, make_shared, mount_hugetlbfs, mount_tmpfs, unmount,
     unmount_beneath,
 };
-pub use table::{Mount, mount_points, mount_table, parse_mount_table, supports_selinux_labels};
+pub use table::{Mount, containing, mount_points, mount_table, parse_mount_table, supports_selinux_labels};
 pub use tree::{FsGroup, Usage, disk_usage, remove_tree, set_group, unmount_and_remove};

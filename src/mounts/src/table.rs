@@ -19,6 +19,8 @@ pub struct Mount {
     pub point: PathBuf,
     /// The type of the file system, such as `tmpfs`.
     pub file_system: String,
+    /// Its device or export, such as `files:/data`.
+    pub source: String,
     options: String,
     pub(crate) shared: bool,
 }
@@ -63,7 +65,7 @@ pub fn supports_selinux_labels(path: &Path) -> io::Result<bool> {
 }
 
 /// The mount that a path is on.
-pub(crate) fn containing(path: &Path) -> io::Result<Option<Mount>> {
+pub fn containing(path: &Path) -> io::Result<Option<Mount>> {
     let id = Handle::open(path)?.mount_id()?;
     Ok(mount_table()?.into_iter().find(|entry| entry.id == id))
 }
@@ -78,6 +80,7 @@ fn parse(line: &[u8]) -> Option<Mount> {
         root: unescape(fields[3]),
         point: unescape(fields[4]),
         file_system: text(separator + 1)?,
+        source: text(separator + 2).unwrap_or_default(),
         options: text(separator + 3).unwrap_or_default(),
         shared: fields[6..separator].iter().any(|tag| tag.starts_with(b"shared:")),
     })

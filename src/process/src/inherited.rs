@@ -29,6 +29,13 @@ pub(crate) fn completed_path(path: Option<&OsStr>) -> Option<OsString> {
     std::env::join_paths(directories).ok()
 }
 
+/// Whether [`crate::run`] would find a program of this name.
+pub fn has_program(name: &str) -> bool {
+    let own = std::env::var_os("PATH");
+    let path = completed_path(own.as_deref()).or(own);
+    path.is_some_and(|path| std::env::split_paths(&path).any(|directory| directory.join(name).is_file()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use barque_api::uniqueness::{self, Exclusive, Holder, Tie};
+use barque_api::volume_properties::{NodeStorage, fenced_data};
 use barque_faults::Bug;
 use barque_store::{Record, Snapshot};
 
@@ -41,7 +42,14 @@ pub fn volumes<'a>(snapshot: &Snapshot, pod: &'a Pod) -> Vec<(&'a str, Arc<Persi
 /// What keeps a bound Pod on its node.
 pub fn tie(snapshot: &Snapshot, pod: &Pod) -> Option<Tie> {
     let volumes = volumes(snapshot, pod);
-    uniqueness::tie(pod.spec.as_ref()?, volumes.iter().map(|(claim, volume)| (*claim, &**volume)))
+    let (spec, bound) = (pod.spec.as_ref()?, || volumes.iter().map(|(claim, volume)| (*claim, &**volume)));
+    let storage = || NodeStorage::of(&*snapshot.find("nodes", "", spec.node_name.as_deref()?)?.typed::<Node>().ok()?);
+    uniqueness::tie(spec, bound()).or_else(|| {
+        let mut paths = fenced_data(pod, bound()).into_iter();
+        paths
+            .find(|path| storage().is_some_and(|it| it.is_on_own_disk(path)))
+            .map(|path| Tie::HostPath(path.to_owned()))
+    })
 }
 
 fn holder(outline: &Outline) -> Option<Holder<'_>> {

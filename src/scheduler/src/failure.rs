@@ -18,7 +18,7 @@ pub enum Rejection {
     /// The node affinity that the profile adds to all Pods.
     EnforcedAffinity,
     /// The node does not declare a feature that the Pod needs, or cannot run the
-    /// field with this path.
+    /// field with this path. A text that begins with `node(s)` says what it lacks for a volume.
     Feature(&'static str),
     /// Not among the nodes that the required node affinity names.
     NotNamed,
@@ -76,6 +76,10 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    fn is_about_reach(&self) -> bool {
+        matches!(self, Self::Feature(text) if text.starts_with("node(s) "))
+    }
+
     /// The plugin that rejects for this reason.
     #[must_use]
     pub fn plugin(&self) -> Plugin {
@@ -83,6 +87,7 @@ impl Rejection {
             Self::Unschedulable => Plugin::NodeUnschedulable,
             Self::Taint(..) => Plugin::TaintToleration,
             Self::NodeAffinity | Self::EnforcedAffinity | Self::NotNamed => Plugin::NodeAffinity,
+            Self::Feature(_) if self.is_about_reach() => Plugin::VolumeBinding,
             Self::Feature(_) => Plugin::NodeDeclaredFeatures,
             Self::Elsewhere => Plugin::GangScheduling,
             Self::Ports => Plugin::NodePorts,
@@ -107,6 +112,7 @@ impl Rejection {
             Self::NodeAffinity => "node(s) didn't match Pod's node affinity/selector".into(),
             Self::EnforcedAffinity => "node(s) didn't match scheduler-enforced node affinity".into(),
             Self::NotNamed => "node(s) didn't satisfy plugin(s) [NodeAffinity]".into(),
+            Self::Feature(text) if self.is_about_reach() => (*text).into(),
             Self::Feature(field) if field.starts_with("spec.") => format!("node(s) didn't support {field}").into(),
             Self::Feature(name) => {
                 format!("node declared features check failed - unsatisfied requirements: {name}").into()
@@ -201,6 +207,7 @@ impl Rejection {
                 Causes::ROOM.and(Causes::VOLUMES)
             }
             Self::NoDevices | Self::DevicesElsewhere | Self::DeviceSelector(_) => Causes::DEVICES,
+            Self::Feature(_) if self.is_about_reach() => Causes::VOLUMES,
             _ => Causes::NODES,
         }
     }

@@ -25,6 +25,7 @@ pub mod pod;
 mod preempt;
 pub mod profile;
 pub mod queue;
+mod reach;
 pub mod rebalance;
 pub mod resources;
 mod room;

@@ -90,7 +90,9 @@ pub fn load(objects: Vec<Value>, profiles: Arc<Profiles>) -> Result<ClusterState
                 state.set_namespace(&name.name, Some(labels));
             }
             "Node" => {
-                state.set_node(NodeInfo::of(&read::<Node>(object).map_err(failed)?));
+                let node = read::<Node>(object).map_err(failed)?;
+                state.set_node(NodeInfo::of(&node));
+                state.storage_mut().set_report(&name.name, Some(&node));
             }
             "Pod" => {
                 state.set_pod(PodInfo::of(&read::<Pod>(object).map_err(failed)?));

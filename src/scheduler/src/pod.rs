@@ -20,6 +20,7 @@ use crate::affinity::{Term, Terms, WeightedTerm};
 use crate::devices::{DeviceClaim, Extended};
 use crate::failure::{Causes, Missing};
 use crate::node::{RECURSIVE_READ_ONLY, TaintInfo, image_name};
+use crate::reach::Demand;
 use crate::resources::Requests;
 use crate::selector::{Labels, Requirement};
 use crate::spread::Constraint;
@@ -349,7 +350,7 @@ impl Shape {
             terms: affinity.and_then(|a| terms(namespace, a)).map(Arc::new),
             never_preempts: target.is_some() || spec.preemption_policy.as_deref() == Some("Never"),
             claims: claims(pod_name, spec),
-            disks: disks(meta, spec),
+            disks: disks(pod, spec),
             images: images(spec),
             survivors: survivors.unwrap_or(0),
             devices,
@@ -420,7 +421,8 @@ fn claims(pod_name: &str, spec: &PodSpec) -> Vec<ClaimRef> {
 }
 
 /// Source: upstream's `VolumeRestrictions`.
-fn disks(meta: &ObjectMeta, spec: &PodSpec) -> Vec<Disk> {
+fn disks(pod: &Pod, spec: &PodSpec) -> Vec<Disk> {
+    let meta = &pod.metadata;
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let key = uniqueness::key(meta.annotations.as_ref()).filter(|_| !barque_faults::bug(Bug::TwinStartsEarly));
     let mut disks = Vec::from_iter(key.map(|key| Disk { id: format!("{UNIQUE}{namespace} {key}"), read_only: false }));
@@ -442,6 +444,7 @@ fn disks(meta: &ObjectMeta, spec: &PodSpec) -> Vec<Disk> {
             }
         }
     }
+    disks.extend(Demand::of_pod(pod).iter().map(|demand| Disk { id: demand.id(), read_only: true }));
     disks.sort();
     disks
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::core::v1::{
-    NodeSelector, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, TopologySelectorTerm,
+    Node, NodeSelector, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, TopologySelectorTerm,
 };
 use barque_api::k8s_openapi::api::storage::v1::{
     CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
@@ -18,6 +18,7 @@ use barque_api::k8s_openapi::api::storage::v1::{
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_api::uniqueness::Access;
 use barque_api::volume_move::{Move, Phase};
+use barque_api::volume_properties::{Client, NodeStorage, Properties, data_path, is_declared_shared};
 use barque_api::volume_restore::{self, Restore};
 use barque_runtime::ObjectName;
 
@@ -25,6 +26,7 @@ use crate::devices::{ClaimStep, Given};
 use crate::failure::{Causes, Missing, Rejection};
 use crate::node::{HOSTNAME, NodeInfo};
 use crate::pod::{ClaimRef, NodeTerm, PodInfo};
+use crate::reach::{Demand, Reports, Required};
 use crate::resources::milli;
 use crate::selector::{Labels, Requirement, Selector};
 
@@ -147,6 +149,10 @@ pub struct Volume {
     restoring: bool,
     /// Driver and handle.
     csi: Option<(String, String)>,
+    /// Its client or driver.
+    demand: Option<Demand>,
+    /// Its `hostPath`, if not every node may have the data.
+    data: Option<String>,
 }
 
 /// Host names to which a node selector limits, if every term does.
@@ -193,12 +199,18 @@ impl Volume {
             moving: Move::in_annotations(meta.annotations.as_ref()).is_some_and(|it| it.phase == Phase::Copying),
             restoring: Restore::phase_in(meta.annotations.as_ref()) == Some(volume_restore::Phase::Switching),
             csi: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
+            demand: Properties::of(volume).and_then(Demand::of),
+            data: spec.host_path.as_ref().and_then(|host| data_path(meta, host)).map(str::to_owned),
             labels,
         }
     }
 
     fn admits(&self, node: &NodeInfo) -> bool {
-        self.affinity.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
+        self.selects(&node.name, &node.labels)
+    }
+
+    fn selects(&self, node: &str, labels: &Labels) -> bool {
+        self.affinity.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(node, labels)))
     }
 
     /// Nodes without any such label are not in a zone at all.
@@ -313,6 +325,7 @@ pub struct Storage {
     classes: HashMap<Arc<str>, Arc<Class>>,
     /// Volumes that a node takes, by driver.
     limits: HashMap<Arc<str>, HashMap<String, usize>>,
+    pub(crate) reports: Reports,
     attachments: HashMap<Arc<str>, Attachment>,
     /// Names of the attachments of a node.
     attached: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
@@ -371,7 +384,15 @@ impl Storage {
             };
             drivers.spec.drivers.iter().filter_map(limit).collect::<HashMap<_, _>>()
         });
-        replace(&mut self.limits, Arc::clone(node), limits.filter(|limits| !limits.is_empty()))
+        let names = drivers.map(|all| all.spec.drivers.iter().map(|driver| driver.name.clone()).collect());
+        let has_other_drivers = replace(&mut self.reports.drivers, Arc::clone(node), names);
+        replace(&mut self.limits, Arc::clone(node), limits.filter(|limits| !limits.is_empty())) || has_other_drivers
+    }
+
+    /// Takes in what a node says about its clients and shares.
+    pub(crate) fn set_report(&mut self, name: &Arc<str>, node: Option<&Node>) -> bool {
+        let report = node.and_then(|it| Some((NodeStorage::of(it)?, it.metadata.labels.clone().unwrap_or_default())));
+        replace(&mut self.reports.storage, Arc::clone(name), report)
     }
 
     /// Takes an attachment in, or out.
@@ -427,6 +448,62 @@ impl Storage {
             let (_, handle) = self.volumes.get(attachment.volume.as_str())?.csi.as_ref()?;
             Some((attachment.driver.as_str(), Mount::Volume(handle)))
         })
+    }
+
+    fn claim_of(&self, pod: &PodInfo, name: &str) -> Option<&Arc<Claim>> {
+        self.claims.get(&ObjectName::new(Arc::clone(&pod.name.namespace), name))
+    }
+
+    /// Whether a Pod and its bound volumes all select a node.
+    fn may_use(&self, pod: &PodInfo, node: &str, labels: &Labels) -> bool {
+        let mut volumes = pod.shape.claims.iter().filter_map(|it| self.volume_of(self.claim_of(pod, &it.name)?));
+        pod.shape.selects(node, labels) && volumes.all(|volume| volume.selects(node, labels))
+    }
+
+    /// That of a claim's volume, or of the one that its class will create.
+    fn demand(&self, claim: &Claim) -> Option<Demand> {
+        if let Some(volume) = self.volume_of(claim) {
+            return volume.demand.clone();
+        }
+        match self.classes.get(claim.class.as_str())?.provisioner.as_str() {
+            barque_api::rbd::PROVISIONER => Some(Demand::Client(Client::Rbd)),
+            other => self.reports.has_driver(other).then(|| Demand::Driver(other.to_owned())),
+        }
+    }
+
+    /// What a node must have for a Pod's volumes.
+    pub(crate) fn required(&self, pod: &PodInfo) -> Required {
+        let inline = pod.shape.disks.iter().filter_map(|disk| Demand::from_id(&disk.id));
+        let claimed = pod.shape.claims.iter().filter_map(|it| self.demand(self.claim_of(pod, &it.name)?));
+        let (mut required, mut paths) = (Required::default(), Vec::<String>::new());
+        for demand in inline.chain(claimed) {
+            match demand {
+                Demand::Client(client) => required.clients.push(client),
+                Demand::Driver(driver) => required.drivers.push(driver),
+                Demand::Data(path) => paths.push(path),
+                Demand::Claim { name, shared } => {
+                    let path = self.claim_of(pod, &name).and_then(|claim| self.volume_of(claim)?.data.clone());
+                    paths.extend(path.filter(|path| !is_declared_shared(&shared, path)));
+                }
+            }
+        }
+        for path in paths {
+            let backings = self.reports.backings(&path, |node, labels| self.may_use(pod, node, labels));
+            required.data.push((path, backings));
+        }
+        required
+    }
+
+    /// What the other nodes that a bound Pod may use lack for its volumes. Empty unless all of them lack something.
+    #[must_use]
+    pub fn lacking_elsewhere(&self, pod: &PodInfo, nodes: &[NodeInfo]) -> BTreeSet<Rejection> {
+        let required = self.required(pod);
+        let others =
+            nodes.iter().filter(|it| pod.node.as_ref() != Some(&it.name) && self.may_use(pod, &it.name, &it.labels));
+        others
+            .map(|node| self.reports.reject(&required, &node.name))
+            .collect::<Option<BTreeSet<_>>>()
+            .unwrap_or_default()
     }
 
     /// What a Pod's claims mean for its placement.

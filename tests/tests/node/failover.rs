@@ -83,7 +83,7 @@ async fn create_writer(node: &Node) {
     writer["env"] = json!([{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}]);
     writer["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     let template = json!({
-        "metadata": {"labels": labels, "annotations": {"barque.dev/failover": "fence"}},
+        "metadata": {"labels": labels, "annotations": {"barque.dev/failover": "fence", "barque.dev/shared-paths": "/"}},
         "spec": {"containers": [writer]},
     });
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "writer"}, "spec": {

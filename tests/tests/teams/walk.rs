@@ -18,7 +18,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
     one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
-    configuration restart-on-change hook-run inputs pinned-images \
+    configuration restart-on-change hook-run shared-paths inputs pinned-images \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces";
 /// Admission checks these; see [`guarded`].
 const GUARDED: &str = "acme failover publish";
@@ -27,7 +27,7 @@ const OUT_OF_REACH: &str = "access acme-hosts acme-namespace acme-state agent-la
     compose-images container delete-on dial-out enforce-size epoch from-setting grace-seconds hosts image-id lingers \
     load-balancer LoadBalancer machine masters max-hosts max-old-backups move named-users namespace nfs nfs-data \
     nfs-volumes node node-local node-local-data pod PortInUse probe-variables proof restore sandbox spec-hash start-time \
-    loading max-image-bytes namespaces team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
+    storage loading max-image-bytes namespaces team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
 /// The role with `get` on the URL `*`, and on all resources.
 const READER: &str = "reader";
 const ADMINISTRATOR: &str = "cluster-admin";

@@ -72,7 +72,8 @@ def fenced(hosts: Hosts, rounds: int) -> None:
     directory.chmod(0o777)
     volume: Json = {"storageClassName": "nfs", "hostPath": {"path": str(directory), "type": "Directory"}}
     volume |= {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Gi"}}
-    hosts.apply(resource("PersistentVolume", "shared", spec=volume))
+    metadata = {"name": "shared", "annotations": {"barque.dev/shared-paths": str(directory)}}
+    hosts.apply(resource("PersistentVolume", "shared", metadata=metadata, spec=volume))
     database = Database(hosts, "fenced.yaml", "postgresql", CLIENT_TIMEOUT_SECONDS)
     database.create(hosts.address())
     rolling_restart(hosts, database)

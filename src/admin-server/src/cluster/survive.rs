@@ -16,14 +16,14 @@ use barque_raft::{Epoch, MemberRole, Survey, majority};
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
-use barque_scheduler::{ClusterState, PlanOptions, plan};
+use barque_scheduler::{PlanOptions, plan};
 use barque_shipping::Inventory;
-use barque_store::{Event, EventKind, Snapshot, Store};
+use barque_store::{Snapshot, Store};
 use serde_json::Value;
 
 use super::ClusterPaths;
 use super::survive_ceph::CephCheck;
-use super::survive_failover::stateful_pods;
+use super::survive_failover::{stateful_pods, without_pods};
 use super::survive_images::{ImageNotes, check_stateful_pods, confine};
 use super::survive_resources::{Loss, VirtualIps};
 
@@ -206,13 +206,10 @@ fn workloads(
     images: &Inventory,
     image_notes: &mut ImageNotes,
 ) -> Vec<WorkloadReport> {
-    let mut state = ClusterState::new(profiles);
-    let others = ClusterState::RESOURCES.into_iter().filter(|resource| !matches!(*resource, "nodes" | "pods"));
-    for record in others.flat_map(|resource| snapshot.list(resource, None)) {
-        state.apply(&Event::new(EventKind::Added, Arc::clone(record), None));
-    }
-    for node in nodes.iter().filter(|node| !lost.contains(&*node.name)) {
-        state.set_node(node.clone());
+    let mut state = without_pods(snapshot, profiles);
+    // Their reports of storage stay, as those of dead nodes do.
+    for node in lost {
+        state.remove_node(node);
     }
     let mut counts: BTreeMap<&Workload, Count> = BTreeMap::new();
     let mut replaces: BTreeMap<String, &Workload> = BTreeMap::new();

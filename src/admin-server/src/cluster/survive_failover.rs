@@ -1,5 +1,7 @@
 //! Which stateful Pods fail over by themselves when their machine dies, and why the others do not.
 
+use std::sync::Arc;
+
 use barque_admin::survival::{FailoverObstacle, StatefulPodReport};
 use barque_api::fencing::{ANNOTATION, FENCE, WATCHDOG_CONDITION, opts_in};
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
@@ -7,22 +9,36 @@ use barque_api::uniqueness::Tie;
 use barque_api::validation::Fields as _;
 use barque_runtime::fencing::{Lease, PodRef};
 use barque_runtime::twins;
+use barque_scheduler::ClusterState;
 use barque_scheduler::node::NodeInfo;
-use barque_scheduler::pod::NodeTerm;
-use barque_store::{Record, Snapshot};
+use barque_scheduler::pod::{NodeTerm, PodInfo};
+use barque_scheduler::profile::Profiles;
+use barque_store::{Event, EventKind, Record, Snapshot};
 
 /// The cluster as the responding master sees it.
 struct Cluster<'a> {
     snapshot: &'a Snapshot,
     nodes: Vec<NodeInfo>,
+    scheduler: ClusterState,
     epoch: u32,
     has_fence_command: bool,
+}
+
+/// All that the scheduler knows, except the Pods.
+pub(super) fn without_pods(snapshot: &Snapshot, profiles: Arc<Profiles>) -> ClusterState {
+    let mut state = ClusterState::new(profiles);
+    let resources = ClusterState::RESOURCES.into_iter().filter(|resource| *resource != "pods");
+    for record in resources.flat_map(|resource| snapshot.list(resource, None)) {
+        state.apply(&Event::new(EventKind::Added, Arc::clone(record), None));
+    }
+    state
 }
 
 /// The bound Pods that must be unique; those that wait come first.
 pub(super) fn stateful_pods(snapshot: &Snapshot, epoch: u32, has_fence_command: bool) -> Vec<StatefulPodReport> {
     let nodes = snapshot.list("nodes", None).filter_map(|node| Some(NodeInfo::of(node.typed::<Node>().ok()?.as_ref())));
-    let cluster = Cluster { snapshot, nodes: nodes.collect(), epoch, has_fence_command };
+    let scheduler = without_pods(snapshot, Arc::default());
+    let cluster = Cluster { snapshot, nodes: nodes.collect(), scheduler, epoch, has_fence_command };
     let mut reports: Vec<_> = snapshot.list("pods", None).filter_map(|pod| cluster.report(pod)).collect();
     reports.sort_by_key(|report| report.fails_over);
     reports
@@ -58,6 +74,9 @@ impl Cluster<'_> {
                 format!("no other node reaches the volume of claim {claim}"),
             ));
         }
+        if let Some(tie @ Tie::HostPath(_)) = &tie {
+            return Some((FailoverObstacle::VolumeTiedToNode, tie.to_string()));
+        }
         if tie.is_some() {
             return Some((FailoverObstacle::Other, "its node selector or affinity admits only this node".to_owned()));
         }
@@ -66,6 +85,12 @@ impl Cluster<'_> {
         }
         if !pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true)) {
             return Some((FailoverObstacle::NoController, "no controller would recreate it".to_owned()));
+        }
+        let lacking = self.scheduler.storage().lacking_elsewhere(&PodInfo::of(pod), &self.nodes);
+        if !lacking.is_empty() {
+            let reasons: Vec<_> = lacking.iter().map(|it| it.text()).collect();
+            let why = format!("no other node can mount its volumes: {}", reasons.join(", "));
+            return Some((FailoverObstacle::VolumeTiedToNode, why));
         }
         let lease = Lease::find(self.snapshot, node).filter(|lease| lease.terms.pods.contains(reference));
         let has_wait = |lease: &Lease| lease.terms.wait_ms.is_some() && lease.epoch == self.epoch;
@@ -103,6 +128,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use barque_api::Object;
+    use barque_api::volume_properties::NodeStorage;
     use barque_runtime::fencing::Terms;
     use barque_store::{Draft, Key, Op};
     use serde_json::{Value, json};
@@ -148,5 +174,64 @@ mod tests {
         assert_eq!(obstacles(0, false), [Some(FailoverObstacle::NoWatchdog), plain, tied, None]);
         assert_eq!(obstacles(0, true), [plain, tied, None, None]);
         assert_eq!(obstacles(1, false)[0], Some(FailoverObstacle::NoLease));
+    }
+
+    /// A fenced Pod on the node `a`, which alone has the CSI driver `d`. `reports` are those of `a` and `b`.
+    fn two_nodes(source: &Value, is_inline: bool, reports: [&Value; 2]) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        for (name, report) in ["a", "b"].into_iter().zip(reports) {
+            let metadata = json!({"name": name, "annotations": {(NodeStorage::ANNOTATION): report.to_string()}});
+            put(&mut snapshot, "nodes", json!({"metadata": metadata, "status": {"allocatable": {"pods": "9"}}}));
+        }
+        let drivers = json!({"metadata": {"name": "a"}, "spec": {"drivers": [{"name": "d", "nodeID": "a"}]}});
+        put(&mut snapshot, "csinodes.storage.k8s.io", drivers);
+        put(&mut snapshot, "persistentvolumes", json!({"metadata": {"name": "v"}, "spec": source}));
+        let bound = json!({"name": "c", "namespace": "n", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}});
+        put(&mut snapshot, "persistentvolumeclaims", json!({"metadata": bound, "spec": {"volumeName": "v"}}));
+        let mut volume = if is_inline { source.clone() } else { json!({"persistentVolumeClaim": {"claimName": "c"}}) };
+        volume["name"] = json!("v");
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": "s", "controller": true});
+        let metadata = json!({
+            "name": "p", "namespace": "n", "uid": "p", "annotations": {ANNOTATION: FENCE}, "ownerReferences": [owner],
+        });
+        let container = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+        let spec = json!({"nodeName": "a", "containers": [container], "volumes": [volume]});
+        put(&mut snapshot, "pods", json!({"metadata": metadata, "spec": spec}));
+        let pod = PodRef { namespace: "n".to_owned(), name: "p".to_owned(), uid: "p".to_owned() };
+        let terms = Terms { pods: BTreeSet::from([pod]), wait_ms: Some(35_000) };
+        snapshot.stage(&Lease { terms, ..Lease::default() }.put("a"));
+        snapshot
+    }
+
+    #[test]
+    fn no_failover_is_promised_or_scheduled_to_a_node_without_the_volume() {
+        let (path, csi) = (json!({"hostPath": {"path": "/mnt/db"}}), json!({"csi": {"driver": "d"}}));
+        let rbd = json!({"rbd": {"monitors": ["m"], "image": "i"}});
+        let [own, shared] = [json!("ownDisk"), json!({"share": "nfs:f:/a"})].map(|it| json!({"data": {"/mnt/db": it}}));
+        for (source, first, second, why) in [
+            (&path, &own, json!({}), "own disk"),
+            (&path, &shared, json!({}), "share"),
+            (&path, &shared, json!({"shares": {"/mnt": "nfs:f:/b"}}), "share"),
+            (&path, &shared, json!({"shares": {"/mnt": "nfs:f:/a"}}), ""),
+            (&csi, &own, json!({}), "CSI driver"),
+            (&csi, &own, Value::Null, ""),
+            (&rbd, &own, json!({}), "rbd client"),
+            (&rbd, &own, json!({"clients": ["rbd"]}), ""),
+            (&rbd, &own, Value::Null, ""),
+        ] {
+            for is_inline in [false, true] {
+                let snapshot = two_nodes(source, is_inline, [first, &second]);
+                let report = stateful_pods(&snapshot, 0, false).remove(0);
+                assert!(report.fails_over == why.is_empty() && report.why.contains(why), "{second} {report:?}");
+
+                let pod = snapshot.find("pods", "n", "p").unwrap().typed::<Pod>().unwrap();
+                let mut state = without_pods(&snapshot, Arc::default());
+                state.remove_node("a");
+                state.set_pod(PodInfo { node: None, ..PodInfo::of(&pod) });
+                let plan = barque_scheduler::plan(&state, &state.queue(), &Default::default());
+                assert_eq!(plan.binds.len(), usize::from(report.fails_over), "{source} {second}");
+            }
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::ContainerImage;
 use bollard::models::ImageSummary;
 use bollard::query_parameters::ListImagesOptions;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::message;
@@ -19,11 +20,11 @@ const MAX_IMAGES: usize = 50;
 /// Most names of one image: a kubelet's `MaxNamesPerImageInNodeStatus`.
 const MAX_NAMES: usize = 5;
 
-/// Keeps the node's images up to date until `shutdown`.
+/// Keeps the node's images up to date until `shutdown`. `tick` is notified once in each period.
 ///
 /// Until the engine has answered once the node says nothing about images, and
 /// masters keep what they have: a restart does not write the Node.
-pub async fn report(member: Arc<Member>, docker: bollard::Docker, shutdown: CancellationToken) {
+pub async fn report(member: Arc<Member>, docker: bollard::Docker, tick: Arc<Notify>, shutdown: CancellationToken) {
     let work = async {
         loop {
             // The client's own timeout bounds the wait.
@@ -35,6 +36,7 @@ pub async fn report(member: Arc<Member>, docker: bollard::Docker, shutdown: Canc
                 Err(error) => tracing::warn!(error = message(&error), "cannot list images; keeping the previous list"),
             }
             tokio::time::sleep(LIST_PAUSE).await;
+            tick.notify_one();
         }
     };
     tokio::select! { () = work => {}, () = shutdown.cancelled() => {} }

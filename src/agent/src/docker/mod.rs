@@ -28,6 +28,7 @@ mod read_ahead;
 mod room;
 mod shipped;
 mod storage;
+pub(crate) mod storage_report;
 mod streams;
 mod supply;
 pub mod teardown;
@@ -136,6 +137,7 @@ impl DockerRuntime {
             facts,
             architecture,
             ports: Mutex::default(),
+            storage_report_due: Arc::default(),
             held_streams: one_off::HeldStreams::default(),
             cgroups: cgroups::NodeCgroups::default(),
             namespaces: namespaces::Namespaces::default(),

@@ -92,6 +92,8 @@ pub struct Shared {
     pub(super) open_files: super::open_files::OpenFiles,
     /// The engine's security features.
     pub(super) security_modules: tokio::sync::OnceCell<create::security::Modules>,
+    /// Has the node's storage inspected and reported.
+    pub(super) storage_report_due: Arc<tokio::sync::Notify>,
     /// Where to report.
     pub outbox: Arc<Outbox>,
     /// Where Pods' tokens come from.

@@ -8,9 +8,9 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
+use barque_api::volume_properties::{is_share, is_system_path};
 use barque_mounts::Mount;
 
-const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "nfs4", "cifs", "smb3", "ceph"];
 /// Lists NFS superblocks until they are flushed and freed, whether or not they are mounted.
 const NFS_VOLUMES: &str = "/proc/fs/nfsfs/volumes";
 
@@ -32,7 +32,7 @@ impl Table {
     }
 
     fn new(mut mounts: Vec<Mount>, volumes: &str) -> Self {
-        mounts.retain(|mount| NETWORK_FILE_SYSTEMS.contains(&mount.file_system.as_str()));
+        mounts.retain(|mount| is_share(&mount.file_system));
         let devices = volumes.lines().skip(1).filter_map(|line| line.split_whitespace().nth(3));
         Self { mounts, superblocks: devices.map(str::to_owned).collect() }
     }
@@ -46,7 +46,10 @@ impl Table {
     pub fn used_by(&self, uid: &str, host_paths: &[PathBuf], mut before: BTreeSet<String>) -> BTreeSet<String> {
         before.retain(|device| self.has(device));
         let used = self.mounts.iter().filter(|mount| {
-            mount.point.to_string_lossy().contains(uid) || host_paths.iter().any(|path| path.starts_with(&mount.point))
+            let overlaps = |path: &PathBuf| {
+                path.starts_with(&mount.point) || (mount.point.starts_with(path) && !is_system_path(path))
+            };
+            mount.point.to_string_lossy().contains(uid) || host_paths.iter().any(overlaps)
         });
         before.extend(used.map(|mount| mount.device.clone()));
         before
@@ -82,13 +85,14 @@ mod tests {
             b"1 0 8:1 / / rw - ext4 /dev/sda rw\n\
               2 1 0:51 / /var/lib/docker/volumes/barque_uid-1_data/_data rw - nfs4 :/a rw\n\
               3 1 0:52 / /var/lib/docker/volumes/barque_uid-2_data/_data rw - nfs4 :/b rw\n\
-              4 1 0:53 / /mnt/shared rw - nfs files:/c rw\n\
+              4 1 0:53 / /mnt/shared rw - fuse.glusterfs files:/c rw\n\
               5 1 0:54 / /pods/uid-1/volumes/secret rw - tmpfs tmpfs rw\n",
         );
         let table = Table::new(mounts, "NV SERVER   PORT DEV   FSID  FSC\nv4 0a000001  801 0:60  1:2  no\n");
         let set = |devices: &[&str]| devices.iter().copied().map(str::to_owned).collect::<BTreeSet<_>>();
         assert_eq!(table.used_by("uid-1", &["/srv".into()], set(&[])), set(&["0:51"]));
         assert_eq!(table.used_by("uid-3", &["/mnt/shared/db".into()], set(&[])), set(&["0:53"]));
+        assert_eq!(table.used_by("uid-3", &["/mnt".into(), "/".into()], set(&[])), set(&["0:53"]));
         assert_eq!(table.used_by("uid-3", &[], set(&["0:52", "0:60", "0:61"])), set(&["0:52", "0:60"]));
     }
 }

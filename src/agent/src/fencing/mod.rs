@@ -9,11 +9,13 @@ pub mod lease;
 pub mod ledger;
 mod renewal;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use barque_api::fencing::opts_in;
 use barque_api::machine::MachineIdentity;
 use barque_api::uniqueness::{self, Tie};
+use barque_api::volume_properties::fenced_data;
 use barque_watchdog::now;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -42,6 +44,8 @@ pub struct Fencing {
     pub watchdog: watch::Sender<Option<Result<String, String>>>,
     /// Why the last renewal granted nothing.
     problem: Mutex<Option<String>>,
+    /// By Pod UID, the host paths that were found on the node's own disk. Locked after `lease`.
+    pub on_own_disk: Mutex<BTreeMap<String, BTreeSet<String>>>,
     /// Each [`Permit`] holds a reference.
     permits: Arc<()>,
     wake_keeper: Notify,
@@ -74,6 +78,7 @@ impl Fencing {
             obeyed_term: Mutex::default(),
             watchdog: watch::Sender::new(None),
             problem: Mutex::default(),
+            on_own_disk: Mutex::default(),
             permits: Arc::default(),
             wake_keeper: Notify::new(),
             wake_enforcer: Notify::new(),
@@ -94,6 +99,32 @@ impl Fencing {
             self.wake_keeper.notify_one();
             self.wake_enforcer.notify_one();
             self.wake_marker.notify_one();
+        }
+    }
+
+    /// Takes a covered Pod out of the lease, because its data in these paths would not follow it.
+    pub fn tie_down(&self, desired: &Desired, paths: BTreeSet<String>) {
+        let uid = desired.uid();
+        self.change(|lease| {
+            if lease.pods().get(uid).is_some_and(|pod| pod.intent == Intent::Cover) {
+                self.on_own_disk.lock().insert(uid.to_owned(), paths);
+                lease.track(uid, desired.namespace(), desired.name(), Intent::OptOut);
+            }
+        });
+    }
+
+    /// What [`Self::tie_down`] was told, unless those paths have been declared shared since.
+    pub fn observed_tie(&self, desired: &Desired) -> Option<Tie> {
+        let paths = self.on_own_disk.lock().get(desired.uid())?.clone();
+        let path = fenced_data(&desired.pod, desired.claims()).into_iter().find(|path| paths.contains(*path))?;
+        Some(Tie::HostPath(path.to_owned()))
+    }
+
+    /// What a Pod asks of the lease, by its assignment and by what the node has observed.
+    pub fn intent(&self, desired: &Desired) -> Intent {
+        match intent(desired) {
+            Intent::Cover if self.observed_tie(desired).is_some() => Intent::OptOut,
+            assigned => assigned,
         }
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::uniqueness::Access;
+use barque_api::volume_properties::Properties;
 
 use super::decide::already_terminal;
 use super::model::{Desired, claims};
@@ -43,16 +44,16 @@ fn is_given_up(pod: &Desired) -> bool {
 fn tolerates_a_replacement(pod: &Desired) -> bool {
     pod.restart_policy() == "Always"
         && controller(pod).is_none_or(|kind| INTERCHANGEABLE.contains(&kind))
-        && pod.spec().volumes.iter().flatten().all(|volume| volume.csi.is_none() && volume.iscsi.is_none())
+        && !pod.spec().volumes.iter().flatten().filter_map(Properties::of_inline).any(Properties::can_be_detached)
         && pod.volumes.values().all(|volume| stays_usable(volume))
 }
 
 /// Whether the node may still use a volume whose claim has gone to a replacement.
-/// A CSI or iSCSI volume may have been detached, whatever its access modes.
+/// A CSI, iSCSI or RBD volume may have been detached, whatever its access modes.
 fn stays_usable(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| {
         let is_shared = Access::of(spec.access_modes.as_deref().unwrap_or_default()) == Access::Shared;
-        spec.local.is_some() || spec.host_path.is_some() || (spec.nfs.is_some() && is_shared)
+        Properties::of(volume).is_some_and(|it| !it.is_remote() || (is_shared && !it.can_be_detached()))
     })
 }
 

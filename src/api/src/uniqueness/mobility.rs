@@ -5,6 +5,8 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, PersistentVolume, PodSpec};
 
+use crate::volume_properties::{Properties, Reach, SHARED_PATHS};
+
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Why a Pod cannot move.
@@ -15,6 +17,8 @@ pub enum Tie {
     Claim(String),
     /// Its node selector or node affinity admits one node.
     Selector,
+    /// It is fenced, and its node found this `hostPath` on its own disk.
+    HostPath(String),
 }
 
 impl fmt::Display for Tie {
@@ -22,6 +26,10 @@ impl fmt::Display for Tie {
         match self {
             Self::Claim(claim) => write!(formatter, "claim {claim:?} is tied to this node"),
             Self::Selector => formatter.write_str("its node selector or affinity admits only this node"),
+            Self::HostPath(path) => write!(
+                formatter,
+                "hostPath {path} is on the node's own disk; if all nodes share it, list it in {SHARED_PATHS}"
+            ),
         }
     }
 }
@@ -50,7 +58,7 @@ pub(super) fn tied_claims<'a>(
 /// Whether only `node` reaches a volume that a Pod uses there.
 pub(super) fn is_tied(volume: &PersistentVolume, node: &str) -> bool {
     let Some(spec) = &volume.spec else { return false };
-    let is_local = spec.local.is_some();
+    let is_local = Properties::of(volume).is_some_and(|it| matches!(it.reach, Reach::Local(_)));
     // CSI drivers for local disks have topology keys of their own, with the node's name as the value.
     let is_of_one_node = |key: &str, value: &str| is_local || names_a_node(key) || value == node;
     let required = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());

@@ -8,12 +8,13 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec, Volume};
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use self::mobility::tied_claims;
 pub use self::mobility::{Tie, tie};
 use crate::fencing::opts_in;
+use crate::volume_properties::Properties;
 
 /// Of the Pods in a namespace that have this annotation with the same value, one runs at a time.
 pub const ANNOTATION: &str = "barque.dev/unique";
@@ -175,10 +176,9 @@ pub fn can_have_twin_elsewhere<'a>(
     volumes: impl IntoIterator<Item = (&'a str, &'a PersistentVolume)>,
 ) -> bool {
     let tied: Vec<&str> = tied_claims(spec, volumes).collect();
-    let is_remote = |volume: &Volume| volume.nfs.is_some() || volume.iscsi.is_some() || volume.csi.is_some();
     let is_all_local = !tied.is_empty()
         && claims(spec).all(|claim| tied.contains(&claim))
-        && !spec.volumes.iter().flatten().any(is_remote);
+        && !spec.volumes.iter().flatten().filter_map(Properties::of_inline).any(Properties::is_remote);
     held.iter().any(|held| match held {
         Exclusive::Identity(_) => true,
         Exclusive::Key(_) | Exclusive::Replica(_) => !is_all_local,

@@ -64,10 +64,14 @@ pub fn share_name(file_system: &str, source: &str, root: &str) -> Option<String>
     Some(format!("{kind}:{}{}", export.trim_end_matches('/'), root.trim_end_matches('/')))
 }
 
-/// Whether an object's [`SHARED_PATHS`] covers a path.
-pub fn is_declared_shared(metadata: &ObjectMeta, path: &str) -> bool {
-    let declared = metadata.annotations.as_ref().and_then(|all| all.get(SHARED_PATHS));
-    let mut directories = declared.into_iter().flat_map(|list| list.split(',')).map(str::trim);
+/// An object's value of [`SHARED_PATHS`].
+pub fn shared_paths(metadata: &ObjectMeta) -> &str {
+    metadata.annotations.as_ref().and_then(|all| all.get(SHARED_PATHS)).map_or("", String::as_str)
+}
+
+/// Whether such a value covers a path.
+pub fn is_declared_shared(declared: &str, path: &str) -> bool {
+    let mut directories = declared.split(',').map(str::trim);
     directories.any(|directory| !directory.is_empty() && Path::new(path).starts_with(directory))
 }
 
@@ -75,7 +79,7 @@ pub fn is_declared_shared(metadata: &ObjectMeta, path: &str) -> bool {
 pub fn data_path<'a>(metadata: &ObjectMeta, host: &'a HostPathVolumeSource) -> Option<&'a str> {
     let is_exempt = matches!(host.type_.as_deref(), Some("Socket" | "CharDevice" | "BlockDevice"))
         || is_system_path(Path::new(&host.path))
-        || is_declared_shared(metadata, &host.path);
+        || is_declared_shared(shared_paths(metadata), &host.path);
     (!is_exempt).then_some(host.path.as_str())
 }
 
@@ -104,7 +108,7 @@ pub fn fenced_data<'a>(
     for (name, volume) in volumes {
         if written.iter().filter_map(|it| it.persistent_volume_claim.as_ref()).any(|it| it.claim_name == name) {
             let path = volume.spec.as_ref().and_then(|spec| data_path(&volume.metadata, spec.host_path.as_ref()?));
-            paths.extend(path.filter(|path| !is_declared_shared(&pod.metadata, path)));
+            paths.extend(path.filter(|path| !is_declared_shared(shared_paths(&pod.metadata), path)));
         }
     }
     paths

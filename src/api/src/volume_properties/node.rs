@@ -53,7 +53,7 @@ impl Client {
         match self {
             Self::Rbd => has("rbd") && has("ceph"),
             Self::CephFs => has("mount.ceph") || has("ceph-fuse"),
-            Self::GlusterFs => has("glusterfs"),
+            Self::GlusterFs => has("mount.glusterfs"),
             Self::Iscsi => has("iscsiadm"),
         }
     }

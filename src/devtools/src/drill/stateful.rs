@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_admin::remote::Remote;
 use barque_api::fencing;
 use barque_api::validation::Fields as _;
+use barque_api::volume_properties::SHARED_PATHS;
 use barque_chaos::observer::Load;
 use barque_history::Violation;
 use barque_history::appends::{self, Acknowledgements, Writer};
@@ -182,7 +183,8 @@ fn diagnosis(pods: &Value) -> String {
 
 /// A PersistentVolume on a directory that all nodes share.
 fn volume(name: &str, directory: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": {
+    let metadata = json!({"name": name, "annotations": {SHARED_PATHS: "/"}});
+    json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": {
         "storageClassName": "", "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
         "persistentVolumeReclaimPolicy": "Retain", "hostPath": {"path": directory, "type": "Directory"},
     }})

@@ -16,6 +16,7 @@ use crate::failure::{Failure, Rejection};
 use crate::node::{NodeInfo, Usage};
 use crate::pod::PodInfo;
 use crate::profile::{Plugin, Profile};
+use crate::reach::Required;
 use crate::room::{has_room, reject_room};
 use crate::score::{self, Crowd, Marks, Scale};
 use crate::spread::{Domains, Siblings};
@@ -38,6 +39,7 @@ pub struct GeneralGroup {
     /// ... and how many there are, placed or not.
     kin: i64,
     needs: Option<Needs>,
+    required: Required,
     devices: Option<devices::Needs>,
     rivals: Rivals,
     /// Placements of the plan that are counted here.
@@ -73,6 +75,9 @@ impl GeneralGroup {
             Some(Err(missing)) => (None, Some(missing)),
             None => (None, None),
         };
+        let mut required = state.storage().required(pod);
+        // A driver that no node has yet may be starting. The Pod waits for it on its node, as upstream.
+        required.drivers.retain(|driver| state.storage().reports.has_driver(driver));
         let of_devices = || state.devices().needs(pod, state.namespaces(), profile.devices_ready_within);
         let devices = pod.shape.needs_devices().then(of_devices);
         let (devices, missing) = match devices {
@@ -97,6 +102,7 @@ impl GeneralGroup {
             rivals: Rivals::new(state, pod, needs.as_ref()),
             scans: scans || needs.is_some() || devices.is_some() || !pod.shape.disks.is_empty(),
             needs,
+            required,
             devices,
             seen: 0,
             last: None,
@@ -240,7 +246,10 @@ impl GeneralGroup {
                 let fine = self.needs.is_none() || has_slots(work.state.storage(), node, pod, others());
                 (!fine).then_some(Rejection::VolumeLimit)
             }
-            Plugin::VolumeBinding => self.needs.as_ref()?.reject(node, &work.taken),
+            Plugin::VolumeBinding => {
+                let unbound = self.needs.as_ref().and_then(|needs| needs.reject(node, &work.taken));
+                unbound.or_else(|| work.state.storage().reports.reject(&self.required, &node.name))
+            }
             Plugin::VolumeZone => self.needs.as_ref()?.reject_zone(node),
             Plugin::PodTopologySpread => {
                 let spread = self.hard.reject(slot).or_else(|| self.hard.reject_beside(slot, expected()));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use barque_api::k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
-use barque_api::k8s_openapi::api::core::v1::{ReplicationController, Service};
+use barque_api::k8s_openapi::api::core::v1::{Node, ReplicationController, Service};
 use barque_api::k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use barque_api::k8s_openapi::api::storage::v1::{CSIDriver, CSINode};
 use barque_api::typed::Decode;
@@ -88,10 +88,16 @@ impl ClusterState {
         let name = &event.record.key().object;
         match &*event.record.key().resource {
             "namespaces" => self.set_namespace(&name.name, (!gone).then(|| labels(&event.record))),
-            "nodes" => match read(event, NodeInfo::of) {
-                Some(node) => self.set_node(node),
-                None => self.remove_node(&name.name),
-            },
+            "nodes" => {
+                let mut effect = match read(event, NodeInfo::of) {
+                    Some(node) => self.set_node(node),
+                    None => self.remove_node(&name.name),
+                };
+                if self.storage.set_report(&name.name, decoded::<Node>(event).as_deref()) {
+                    effect.woken = Some(effect.woken.unwrap_or_default().and(Causes::VOLUMES));
+                }
+                effect
+            }
             "pods" => match self.read_pod(event) {
                 Some(pod) => self.set_pod(pod),
                 None => self.remove_pod(name),

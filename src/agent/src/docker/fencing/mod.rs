@@ -8,6 +8,7 @@ mod kill;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ use crate::fencing::lease::{Intent, Release};
 use crate::fencing::{self, Fencing, Standing, flush};
 use crate::runtime::Update;
 use crate::threads::aside;
-use crate::volumes::{self, claims};
+use crate::volumes;
+use crate::volumes::host_paths::paths_of;
 
 const TICK: Duration = Duration::from_millis(100);
 /// After a failed step of a stop.
@@ -59,12 +61,16 @@ impl DockerRuntime {
         fencing.change(|lease| {
             for change in &update.changes {
                 match change {
-                    PodChange::Upsert(pod) => lease.track(pod.uid(), pod.namespace(), pod.name(), fencing::intent(pod)),
-                    PodChange::Remove(removed) => lease.unassign(|uid| uid == removed.as_str()),
+                    PodChange::Upsert(pod) => lease.track(pod.uid(), pod.namespace(), pod.name(), fencing.intent(pod)),
+                    PodChange::Remove(removed) => {
+                        lease.unassign(|uid| uid == removed.as_str());
+                        fencing.on_own_disk.lock().remove(removed.as_str());
+                    }
                 }
             }
             if let Some(assigned) = &update.assigned {
                 lease.unassign(|uid| !assigned.contains(uid));
+                fencing.on_own_disk.lock().retain(|uid, _| assigned.contains(uid));
             }
         });
     }
@@ -195,13 +201,7 @@ impl DockerRuntime {
         let table = aside(flush::Table::read).await?;
         for uid in active {
             let desired = self.workers.lock().get(&uid).map(|worker| Arc::clone(&worker.desired.borrow()));
-            let mut host_paths = Vec::new();
-            if let Some(desired) = &desired {
-                for volume in desired.spec().volumes.iter().flatten() {
-                    let inline = volume.host_path.as_ref().map(|host| std::path::PathBuf::from(&host.path));
-                    host_paths.extend(inline.or_else(|| claims::place(desired, volume)));
-                }
-            }
+            let host_paths: Vec<_> = desired.as_deref().into_iter().flat_map(paths_of).map(PathBuf::from).collect();
             let mut lease = fencing.lease.lock();
             let before = lease.pods().get(&uid).map_or_else(BTreeSet::new, |pod| pod.file_systems.clone());
             lease.set_file_systems(&uid, table.used_by(&uid, &host_paths, before));

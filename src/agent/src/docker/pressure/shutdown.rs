@@ -68,7 +68,9 @@ impl Manager {
     async fn stop_with_machine(&self, member: &Member) {
         let mut stages = self.options.shutdown.stages();
         let stops_all = !stages.is_empty();
-        if !stops_all && self.active_pods().iter().any(|pod| fails_over(pod)) {
+        let lease = self.runtime.shared.fencing.get();
+        let leaves = |pod: &Desired| fails_over(pod) && lease.is_none_or(|it| it.observed_tie(pod).is_none());
+        if !stops_all && self.active_pods().iter().any(|pod| leaves(pod)) {
             stages.push(FAILOVER_STAGE);
         }
         if stages.is_empty() || !system_is_stopping().await {
@@ -80,7 +82,7 @@ impl Manager {
         self.node_event("Normal", "Shutdown", "The machine is shutting down; stopping Pods".to_owned());
         for (index, stage) in stages.iter().enumerate() {
             let mut pods = self.active_pods();
-            pods.retain(|pod| stops_all || fails_over(pod));
+            pods.retain(|pod| stops_all || leaves(pod));
             pods.retain(|pod| stage_of(&stages, pod.spec().priority.unwrap_or(0)) == index);
             let seconds = stage.grace_period_seconds;
             tracing::info!(priority = stage.priority, pods = pods.len(), seconds, "stopping Pods for node shutdown");

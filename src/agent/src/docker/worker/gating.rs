@@ -18,9 +18,9 @@ impl Worker {
             return standing;
         }
         // The lease has dropped a covered Pod only if this assignment is outdated.
-        let is_covered = lease.is_some() && fencing::intent(desired) == Intent::Cover;
-        let notice =
-            fencing::tie(desired).map(|tie| (fencing::UNAVAILABLE, format!("The Pod cannot fail over: {tie}")));
+        let is_covered = lease.is_some_and(|lease| lease.intent(desired) == Intent::Cover);
+        let tie = fencing::tie(desired).or_else(|| lease?.observed_tie(desired));
+        let notice = tie.map(|tie| (fencing::UNAVAILABLE, format!("The Pod cannot fail over: {tie}")));
         Standing { gate: if is_covered { Gate::Waiting } else { Gate::Open }, stops: self.gating.stops, notice }
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::docker::nfs_volumes;
+use crate::volumes::host_paths::{self, HostPathError};
 use crate::volumes::{Source, claims, node_local};
 
 impl Shared {
@@ -104,8 +105,29 @@ impl Worker {
         }
         match outcome.error.map(|error| error.to_string()) {
             Some(problem) if outcome.incomplete => Err(problem),
-            outdated => Ok(outdated),
+            outdated => {
+                self.record_host_paths(desired).await.map_err(|error| error.to_string())?;
+                Ok(outdated)
+            }
         }
+    }
+
+    /// See [`host_paths::record`]. A fenced Pod with data on the node's own disk leaves the lease.
+    async fn record_host_paths(&self, desired: &Desired) -> Result<(), HostPathError> {
+        if host_paths::paths_of(desired).next().is_none() {
+            return Ok(());
+        }
+        let (data_dir, pod) = (self.shared.engine.data_dir.clone(), desired.clone());
+        let is_starting = !self.seen.containers.iter().any(|it| it.running());
+        let work = tokio::task::spawn_blocking(move || host_paths::record(&data_dir, &pod, is_starting));
+        let found = work.await.map_err(std::io::Error::from)??;
+        if found.has_news {
+            self.shared.storage_report_due.notify_one();
+        }
+        if let Some(fencing) = self.shared.fencing.get().filter(|_| !found.on_own_disk.is_empty()) {
+            fencing.tie_down(desired, found.on_own_disk);
+        }
+        Ok(())
     }
 
     /// Postpones the first container on a new node-local volume until the stored status shows the
@@ -119,9 +141,13 @@ impl Worker {
         }
     }
 
-    /// A node-local volume can vanish between two starts of a container. The volumes are then
+    /// A node-local volume or a mount can vanish between two starts of a container. The volumes are then
     /// set up again, which reports the problem and holds the Pod.
     pub(super) async fn check_volumes(&mut self, desired: &Desired) -> bool {
+        if self.record_host_paths(desired).await.is_err() {
+            self.memory.volumes = Volumes::Missing;
+            return false;
+        }
         if desired.volumes.is_empty() {
             return true;
         }

@@ -7,6 +7,7 @@ use barque_api::fencing::{WATCHDOG_CONDITION, opts_in};
 use barque_api::k8s_openapi::api::apps::v1::ControllerRevision;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use barque_api::tolerations::tolerates;
+use barque_api::volume_properties::{NodeStorage, fenced_data};
 use barque_model::backoff::Backoff;
 use barque_runtime::epoch::Standing;
 use barque_runtime::fencing::{self, Facts, LEASES, Lease, PodRef, Step};
@@ -39,6 +40,14 @@ fn may_have_local_volume(pod: &Pod, snapshot: &Snapshot) -> bool {
         || twins::volumes(snapshot, pod).iter().any(|(_, it)| it.spec.as_ref().is_some_and(|spec| spec.local.is_some()))
 }
 
+/// An agent takes a Pod out of its lease when it finds a host path on its own disk, and reports that only afterwards.
+fn may_have_left_lease(pod: &Pod, node: &Node, snapshot: &Snapshot) -> bool {
+    let Some(storage) = NodeStorage::of(node) else { return false };
+    let volumes = twins::volumes(snapshot, pod);
+    let paths = fenced_data(pod, volumes.iter().map(|(claim, volume)| (*claim, &**volume)));
+    paths.into_iter().any(|path| !storage.data.contains_key(path))
+}
+
 /// Whether a Pod starts only under a lease, and its replacement would go to another node.
 fn needs_lease_and_can_leave(pod: &Pod, node: &Node, snapshot: &Snapshot) -> bool {
     let tolerations = || pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
@@ -52,6 +61,7 @@ fn needs_lease_and_can_leave(pod: &Pod, node: &Node, snapshot: &Snapshot) -> boo
         && pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
         && twins::tie(snapshot, pod).is_none()
         && !may_have_local_volume(pod, snapshot)
+        && !may_have_left_lease(pod, node, snapshot)
         && repelling.any(|taint| !tolerations().any(|toleration| tolerates(toleration, taint)))
         && origin(pod, snapshot).is_some_and(was_created_so)
 }

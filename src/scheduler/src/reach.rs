@@ -1,0 +1,145 @@
+//! Keeps a Pod off the nodes that are known to lack the client, the CSI driver or the host path of one of its volumes.
+//! See [`barque_api::volume_properties`].
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use barque_api::k8s_openapi::api::core::v1::Pod;
+use barque_api::volume_properties::{
+    AUTOMOUNT, Backing, Client, NodeStorage, Properties, Reach, fenced_data, fenced_volumes, shared_paths,
+};
+
+use crate::failure::Rejection;
+use crate::selector::Labels;
+
+/// What a volume asks of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Demand {
+    Client(Client),
+    Driver(String),
+    /// The data of a fenced Pod in this host path.
+    Data(String),
+    /// The same for the volume of a claim, unless it is in the Pod's `shared` paths.
+    Claim {
+        name: String,
+        shared: String,
+    },
+}
+
+impl Demand {
+    /// Of a volume, whichever Pod uses it.
+    pub fn of(volume: Properties<'_>) -> Option<Self> {
+        match volume.reach {
+            Reach::Client(client) => Some(Self::Client(client)),
+            Reach::Driver(driver) => Some(Self::Driver(driver.to_owned())),
+            _ => None,
+        }
+    }
+
+    /// Those that a Pod's own spec shows.
+    pub fn of_pod(pod: &Pod) -> Vec<Self> {
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let mut all: Vec<Self> = volumes.filter_map(Properties::of_inline).filter_map(Self::of).collect();
+        all.extend(fenced_data(pod, []).into_iter().map(|path| Self::Data(path.to_owned())));
+        for claim in fenced_volumes(pod).into_iter().filter_map(|volume| volume.persistent_volume_claim.as_ref()) {
+            all.push(Self::Claim { name: claim.claim_name.clone(), shared: shared_paths(&pod.metadata).to_owned() });
+        }
+        all
+    }
+
+    /// A Pod's shape is a released type, so it carries each demand as the id of a read-only disk.
+    pub fn id(&self) -> String {
+        match self {
+            Self::Client(client) => format!("client {}", client.name()),
+            Self::Driver(driver) => format!("driver {driver}"),
+            Self::Data(path) => format!("data {path}"),
+            Self::Claim { name, shared } => format!("claim {name} {shared}"),
+        }
+    }
+
+    /// `None` for the id of a real disk.
+    pub fn from_id(id: &str) -> Option<Self> {
+        match id.split_once(' ')? {
+            ("client", name) => Client::all().find(|it| it.name() == name).map(Self::Client),
+            ("driver", driver) => Some(Self::Driver(driver.to_owned())),
+            ("data", path) => Some(Self::Data(path.to_owned())),
+            ("claim", rest) => rest
+                .split_once(' ')
+                .map(|(name, shared)| Self::Claim { name: name.to_owned(), shared: shared.to_owned() }),
+            _ => None,
+        }
+    }
+}
+
+/// What a node must have for one Pod, as the cluster is now.
+#[derive(Debug, Default)]
+pub(crate) struct Required {
+    pub clients: Vec<Client>,
+    pub drivers: Vec<String>,
+    /// Host paths, each with its [`Reports::backings`].
+    pub data: Vec<(String, Vec<Backing>)>,
+}
+
+/// What nodes say about themselves, by their names.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    pub storage: HashMap<Arc<str>, (NodeStorage, Labels)>,
+    /// From the CSINodes.
+    pub drivers: HashMap<Arc<str>, BTreeSet<String>>,
+}
+
+impl Reports {
+    /// Whether any node has a CSI driver.
+    pub fn has_driver(&self, driver: &str) -> bool {
+        self.drivers.values().any(|drivers| drivers.contains(driver))
+    }
+
+    /// Where the data of a path is, by the nodes that its Pod may use, dead ones included: on the shares that fenced
+    /// Pods have used, or else on nodes' own disks, or else on the shares that are mounted there.
+    pub fn backings(&self, path: &str, may_use: impl Fn(&str, &Labels) -> bool) -> Vec<Backing> {
+        let (mut used, mut mounted, mut is_on_own_disk) = (BTreeSet::<&str>::new(), BTreeSet::<&str>::new(), false);
+        for (node, (report, labels)) in &self.storage {
+            if may_use(node, labels) {
+                if let Some(Backing::Share(name)) = report.data.get(path) {
+                    used.insert(name);
+                }
+                is_on_own_disk |= report.is_on_own_disk(path);
+                mounted.extend(report.share_at(path).filter(|name| *name != AUTOMOUNT));
+            }
+        }
+        if used.is_empty() && is_on_own_disk {
+            return vec![Backing::OwnDisk];
+        }
+        let shares = if used.is_empty() { mounted } else { used };
+        shares.into_iter().map(|name| Backing::Share(name.to_owned())).collect()
+    }
+
+    /// Why a node is known not to have what is required.
+    pub fn reject(&self, required: &Required, node: &str) -> Option<Rejection> {
+        let report = || self.storage.get(node).map(|(report, _)| report);
+        if let Some(client) = required.clients.iter().find(|it| report().is_some_and(|report| !report.has(**it))) {
+            return Some(Rejection::Feature(match client {
+                Client::Rbd => "node(s) didn't have the rbd client",
+                Client::CephFs => "node(s) didn't have the cephfs client",
+                Client::GlusterFs => "node(s) didn't have the glusterfs client",
+                Client::Iscsi => "node(s) didn't have the iscsi client",
+                _ => "node(s) didn't have the volume's client",
+            }));
+        }
+        // An agent that reports its storage has a CSINode as soon as it has a driver.
+        let lacks = |driver: &String| self.drivers.get(node).map_or(report().is_some(), |all| !all.contains(driver));
+        if required.drivers.iter().any(lacks) {
+            return Some(Rejection::Feature("node(s) didn't have the volume's CSI driver"));
+        }
+        required.data.iter().find_map(|(path, backings)| {
+            let reaches = report().map(|report| backings.iter().any(|backing| report.reaches(path, backing)));
+            match (backings.first()?, reaches) {
+                (_, Some(true)) | (Backing::Share(_), None) => None,
+                (Backing::Share(_), _) => {
+                    Some(Rejection::Feature("node(s) didn't have the share of the hostPath mounted"))
+                }
+                _ => Some(Rejection::Feature("node(s) didn't have the disk with the data of the hostPath")),
+            }
+        })
+    }
+}
