@@ -416,8 +416,8 @@ impl Views {
             let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
             let Some((uid, _, volume)) = self.volumes.get(&key("persistentvolumes", "", volume)) else { continue };
             // Only which volume it is, and its size: other changes do not concern the Pod.
-            let csi = volume.spec.as_ref().filter(|spec| spec.csi.is_some());
-            csi.and_then(|spec| Some(&spec.capacity.as_ref()?.get("storage")?.0)).hash(hasher);
+            let growable = volume.spec.as_ref().filter(|spec| spec.csi.is_some() || spec.rbd.is_some());
+            growable.and_then(|spec| Some(&spec.capacity.as_ref()?.get("storage")?.0)).hash(hasher);
             (&name, claim_uid, uid).hash(hasher);
             crate::pods::node_volumes::hash_settings(pod, volume, hasher);
             found.insert(name, Arc::clone(volume));

@@ -183,7 +183,8 @@ impl SetUp<'_> {
         if let Some(path) = host_paths::watched(data_dir, desired, volume) {
             host_paths::verify(data_dir, path).map_err(|error| error.to_string())?;
         }
-        if volume.image.is_some() || volume.nfs.is_some() || volume.csi.is_some() || volume.iscsi.is_some() {
+        let has_driver = volume.csi.is_some() || volume.iscsi.is_some() || volume.rbd.is_some();
+        if volume.image.is_some() || is_share(volume) || has_driver {
             // The content comes from the engine or a driver.
             Ok(())
         } else if let Some(host) = &volume.host_path {
@@ -258,6 +259,11 @@ fn make_directory(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
+/// Whether an inline volume is a directory of a file server.
+pub(crate) fn is_share(volume: &Volume) -> bool {
+    volume.nfs.is_some() || volume.cephfs.is_some() || volume.glusterfs.is_some()
+}
+
 /// Whether nobody may write to a volume, whatever the mounts say. In one of
 /// configuration a container could lay links that lead the agent astray.
 pub fn is_read_only(volume: &Volume) -> bool {
@@ -269,6 +275,9 @@ pub fn is_read_only(volume: &Volume) -> bool {
     is_written_here
         || volume.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true))
         || volume.iscsi.as_ref().is_some_and(|iscsi| iscsi.read_only == Some(true))
+        || volume.rbd.as_ref().is_some_and(|rbd| rbd.read_only == Some(true))
+        || volume.cephfs.as_ref().is_some_and(|cephfs| cephfs.read_only == Some(true))
+        || volume.glusterfs.as_ref().is_some_and(|glusterfs| glusterfs.read_only == Some(true))
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
 }
 

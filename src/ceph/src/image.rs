@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::client::{Client, TIMEOUT, check_name};
 use crate::error::Error;
-use crate::metadata::{CREATED, Metadata, OWNER, Writer, writer_key};
+use crate::metadata::{CREATED, FORMATTING, Metadata, OWNER, Writer, writer_key};
 
 /// From `rbd info`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -76,7 +76,21 @@ impl Image {
 
     /// Forgets a client that is unmapped or blocklisted. It need not be recorded.
     pub async fn remove_writer(&self, id: &str, address: &str) -> Result<(), Error> {
-        match self.client.rbd(&["image-meta", "remove", &self.spec, &writer_key(id, address)], TIMEOUT).await {
+        self.remove(&writer_key(id, address)).await
+    }
+
+    /// Sets [`Metadata::is_formatting`].
+    pub async fn set_formatting(&self, id: &str) -> Result<(), Error> {
+        self.set(FORMATTING, id).await
+    }
+
+    /// Clears [`Metadata::is_formatting`].
+    pub async fn clear_formatting(&self) -> Result<(), Error> {
+        self.remove(FORMATTING).await
+    }
+
+    async fn remove(&self, key: &str) -> Result<(), Error> {
+        match self.client.rbd(&["image-meta", "remove", &self.spec, key], TIMEOUT).await {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }

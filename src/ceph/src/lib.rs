@@ -5,8 +5,10 @@ mod client;
 mod error;
 mod image;
 mod metadata;
+mod usage;
 
 pub use client::{Client, Credential, Runner, TIMEOUT, check_monitor, check_name};
 pub use error::Error;
 pub use image::{Image, Info};
 pub use metadata::{Metadata, Writer};
+pub use usage::Lock;

@@ -9,6 +9,7 @@ use crate::error::Error;
 
 pub(crate) const OWNER: &str = "barque.owner";
 pub(crate) const CREATED: &str = "barque.created";
+pub(crate) const FORMATTING: &str = "barque.formatting";
 /// Followed by the image's id and the client's address.
 const WRITER: &str = "barque.writer.";
 
@@ -37,6 +38,8 @@ pub struct Metadata {
     pub owner: Option<Owner>,
     /// The image's own id, if Barque has created it.
     pub created: Option<String>,
+    /// A node has begun to format the blank image, and no Pod has had it since.
+    pub is_formatting: bool,
     /// By the client's address.
     pub writers: BTreeMap<String, Writer>,
 }
@@ -51,6 +54,8 @@ impl Metadata {
                 metadata.owner = Some(serde_json::from_str(value).map_err(corrupt)?);
             } else if key == CREATED {
                 metadata.created = Some(value.clone());
+            } else if key == FORMATTING {
+                metadata.is_formatting = value == id;
             } else if let Some(address) = key.strip_prefix(&prefix) {
                 metadata.writers.insert(address.to_owned(), serde_json::from_str(value).map_err(corrupt)?);
             }

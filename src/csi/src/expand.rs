@@ -6,11 +6,11 @@ use barque_api::world::format_time;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::driver::{Capability, call, request};
+use crate::driver::{Capability, Driver, call, request};
 use crate::proto::{CapacityRange, ExpandRequest};
 use crate::task::Task;
 use crate::volume::bytes;
-use crate::{Error, Host as _, Request, Volume, api};
+use crate::{Error, Host as _, Request, Volume, api, rbd};
 
 const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
 const NODE_ERROR: &str = "NodeResizeError";
@@ -24,6 +24,11 @@ enum Step {
     /// Another node has completed the claim of this shared volume.
     ExpandOnly,
     ExpandAndReport,
+}
+
+enum Expander {
+    Driver(Box<Driver>),
+    Rbd(Box<rbd::Stage>),
 }
 
 /// What to do about a PersistentVolume of `size` bytes that had `size_here` on this node.
@@ -69,31 +74,41 @@ impl Task {
         let Some(name) = volume.claim.as_ref().filter(|_| !volume.read_only) else { return Ok(true) };
         let (host, size) = (&self.host, volume.size());
         let _operation = self.operation.lock().await;
-        let mut driver = self.manager.registry.open(&volume.source.driver).await?;
-        if !driver.has(Capability::ExpandVolume) {
+        let record = self.record();
+        let expander = match &record.rbd {
+            Some(disk) => Expander::Rbd(Box::new(rbd::Stage::new(&record, disk))),
+            None => Expander::Driver(Box::new(self.manager.registry.open(&volume.source.driver).await?)),
+        };
+        if matches!(&expander, Expander::Driver(driver) if !driver.has(Capability::ExpandVolume)) {
             return Ok(true);
         }
         let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims/{name}", volume.namespace());
         let (mut claim, path) = (host.request(&path, Request::Get).await?, format!("{path}/status"));
-        let report = match step(&claim, size, self.record().size) {
+        let report = match step(&claim, size, record.size) {
             Step::Nothing => return Ok(true),
             Step::Wait => return Ok(false),
             Step::ExpandOnly => false,
             Step::ExpandAndReport => true,
         };
-        let expand = ExpandRequest {
-            volume_id: volume.source.volume_handle.clone(),
-            volume_path: self.target.display().to_string(),
-            capacity_range: Some(CapacityRange { required_bytes: size }),
-            staging_target_path: self.record().staged_at(),
-            volume_capability: Some(volume.capability(&driver.capabilities)),
-            secrets: api::secret(host, &volume.source.node_expand_secret_ref).await?,
-        };
+        let secrets = api::secret(host, &volume.source.node_expand_secret_ref).await?;
         if report && claim["status"]["allocatedResourceStatuses"]["storage"] == "NodeResizePending" {
             let started = json!({"status": {"allocatedResourceStatuses": {"storage": "NodeResizeInProgress"}}});
             claim = api::update(host, &path, &claim, started).await?;
         }
-        let error = call("NodeExpandVolume", driver.client.node_expand_volume(request(expand))).await.err();
+        let error = match expander {
+            Expander::Rbd(stage) => stage.grow(size as u64).await.err().map(Error::from),
+            Expander::Driver(mut driver) => {
+                let expand = ExpandRequest {
+                    volume_id: volume.source.volume_handle.clone(),
+                    volume_path: self.target.display().to_string(),
+                    capacity_range: Some(CapacityRange { required_bytes: size }),
+                    staging_target_path: record.staged_at(),
+                    volume_capability: Some(volume.capability(&driver.capabilities)),
+                    secrets,
+                };
+                call("NodeExpandVolume", driver.client.node_expand_volume(request(expand))).await.err()
+            }
+        };
         if report && let Some(status) = outcome(&claim, &volume.capacity, error.as_ref(), &format_time(host.now())) {
             api::update(host, &path, &claim, json!({"status": status})).await?;
         }

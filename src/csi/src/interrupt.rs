@@ -29,8 +29,8 @@ pub struct InterruptibleHost {
 }
 
 impl InterruptibleHost {
-    /// Runs work that only waits for the masters.
-    pub async fn run(&self, work: impl Future<Output = Result<Value, Error>>) -> Result<Value, Error> {
+    /// Runs work that can be abandoned at any point.
+    pub async fn run<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         run_unless(|| self.is_unmounting(), work).await
     }
 
@@ -40,10 +40,10 @@ impl InterruptibleHost {
     }
 }
 
-async fn run_unless(
+async fn run_unless<T>(
     is_interrupted: impl Fn() -> bool,
-    work: impl Future<Output = Result<Value, Error>>,
-) -> Result<Value, Error> {
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     let mut work = Box::pin(work);
     loop {
         if let Ok(result) = timeout(PERIOD, &mut work).await {
@@ -88,6 +88,6 @@ mod tests {
     #[tokio::test]
     async fn an_unmount_interrupts_only_a_request_that_hangs() {
         assert_eq!(run_unless(|| true, ready(Ok(Value::Null))).await.unwrap(), Value::Null);
-        assert!(run_unless(|| true, pending()).await.unwrap_err().is_waiting());
+        assert!(run_unless(|| true, pending::<Result<(), Error>>()).await.unwrap_err().is_waiting());
     }
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::record::Record;
 use crate::registry::{self, Registry};
 use crate::task::Task;
-use crate::{Error, Host, Volume, node, paths};
+use crate::{Error, Host, Volume, node, paths, rbd};
 
 /// Where a [`Manager`] runs.
 pub struct Settings {
@@ -53,6 +53,8 @@ pub struct Manager {
     pub(crate) node_update: tokio::sync::Mutex<()>,
     /// A volume can leave `volumesInUse`.
     pub(crate) released: Notify,
+    /// By staging path.
+    pub(crate) rbd_writers: Mutex<BTreeMap<PathBuf, rbd::Recorded>>,
     shutdown: CancellationToken,
 }
 
@@ -75,6 +77,7 @@ impl Manager {
             mounts: Mutex::default(),
             node_update: tokio::sync::Mutex::default(),
             released: Notify::new(),
+            rbd_writers: Mutex::default(),
             shutdown,
         });
         for mut record in records {
@@ -89,7 +92,7 @@ impl Manager {
         Ok(manager)
     }
 
-    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(Box::pin(work)));
     }
 

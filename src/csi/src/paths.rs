@@ -37,14 +37,19 @@ pub fn prepare(mount_point: &Path, description: Option<Value>) -> Result<(), Err
 
 /// Reads the mount table, because a look at a dead network mount could hang.
 pub fn is_mounted(path: &Path) -> Result<bool, Error> {
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(false) };
+    Ok(find_mount(path)?.is_some())
+}
+
+/// A mount point's entry in the mount table.
+pub fn find_mount(path: &Path) -> Result<Option<barque_mounts::Mount>, Error> {
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(None) };
     let parent = match parent.canonicalize() {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         result => result.map_err(Error::file("resolve", parent))?,
     };
     let point = parent.join(name);
     let table = barque_mounts::mount_table().map_err(Error::file("read the mount table for", path))?;
-    Ok(table.iter().any(|mount| mount.point == point))
+    Ok(table.into_iter().find(|mount| mount.point == point))
 }
 
 /// Removes a former mount point, and up to `parents` empty directories above it.

@@ -90,7 +90,7 @@ impl BuiltIn {
         match self {
             Self::Iscsi(disk) => iscsi::lun_of(record, disk, state_dir).unstage().await,
             Self::Share(_) => Ok(shares::wait_for_exit(&record.target).await?),
-            Self::Rbd(disk) => rbd::Stage::new(record, disk, state_dir).unstage().await,
+            Self::Rbd(disk) => rbd::Stage::new(record, disk).unstage().await,
         }
     }
 }

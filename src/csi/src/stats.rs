@@ -63,7 +63,7 @@ impl Manager {
     }
 
     async fn usage(&self, record: &Record) -> Result<Vec<VolumeUsage>, Error> {
-        if record.share.is_some() {
+        if record.share.is_some() || record.rbd.is_some() {
             crate::shares::probe(&record.target).await?;
         }
         if record.built_in().is_some() {

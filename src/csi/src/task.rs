@@ -122,6 +122,12 @@ impl Task {
         if first || republish {
             self.set_up(volume, &spec, first).await?;
         }
+        let pause = self.settle(volume, first).await?;
+        Ok(if republish { pause.min(REPUBLISH_PERIOD) } else { pause })
+    }
+
+    /// Expands a published volume as needed, and marks it ready if `first`. Returns the time until the next round.
+    pub async fn settle(&mut self, volume: &Volume, first: bool) -> Result<Duration, Error> {
         let expanded = if self.settled_size == Some(volume.size()) { Ok(true) } else { self.expand(volume).await };
         if first {
             // A volume that cannot grow is still usable.
@@ -136,7 +142,14 @@ impl Task {
             Ok(false) => self.retry(),
             Err(error) => self.failed("VolumeResizeFailed", "NodeExpandVolume.NodeExpandVolume", &error),
         };
-        Ok(if republish { pause.min(REPUBLISH_PERIOD) } else { pause })
+        Ok(pause)
+    }
+
+    /// The pause after a failure to mount that may end at any moment. Only some are reported.
+    pub fn retry_soon(&mut self, error: &Error) -> Duration {
+        let report = self.failures < QUIET_POLLS || self.failures.is_multiple_of(POLLS_PER_EVENT);
+        let pause = if report { self.failed("FailedMount", "MountVolume.SetUp", error) } else { self.retry() };
+        pause.min(MAX_POLL)
     }
 
     pub fn reset_backoff(&mut self) {

@@ -44,7 +44,7 @@ pub async fn remove_shim(socket: &str, data_dir: &Path) -> Result<(), AgentError
 /// Detaches the Pods' volumes, so that CSI volumes can be attached elsewhere.
 pub fn unmount(data_dir: &Path) -> Result<(), AgentError> {
     volumes::unmount_all(data_dir).map_err(AgentError::file("unmount volumes in", data_dir))?;
-    barque_csi::release_iscsi(&data_dir.join(csi::STATE_DIR)).map_err(|error| AgentError::Csi(Box::new(error)))?;
+    barque_csi::release_built_in(&data_dir.join(csi::STATE_DIR)).map_err(|error| AgentError::Csi(Box::new(error)))?;
     let mounts = barque_csi::recorded_mounts(&data_dir.join(csi::STATE_DIR))
         .map_err(|error| AgentError::Csi(Box::new(error)))?;
     mounts.iter().try_for_each(|path| barque_mounts::unmount(path).map_err(AgentError::file("unmount", path)))

@@ -84,7 +84,13 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
             let checked = host_path(Path::new(&local.path), "BlockDevice");
             return checked.map_err(|_| format!("path {:?} is not a block device", local.path));
         }
-    } else if spec.nfs.is_some() || spec.csi.is_some() || spec.iscsi.is_some() {
+    } else if spec.nfs.is_some()
+        || spec.csi.is_some()
+        || spec.iscsi.is_some()
+        || spec.rbd.is_some()
+        || spec.cephfs.is_some()
+        || spec.glusterfs.is_some()
+    {
         // The engine or a driver mounts it.
         return Ok(());
     } else {

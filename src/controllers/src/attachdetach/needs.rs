@@ -7,6 +7,7 @@ use barque_api::Object;
 use barque_api::hex;
 use barque_api::iscsi::{self, Sharing};
 use barque_api::k8s_openapi::api::core::v1::Pod;
+use barque_api::rbd;
 use barque_api::validation::Fields as _;
 use barque_runtime::{Record, Snapshot};
 use serde_json::{Value, json};
@@ -62,8 +63,13 @@ impl Need {
     /// `None` if the volume is not one that gets attached.
     fn new(snapshot: &Snapshot, volume: &Object, node: &str) -> Option<Self> {
         let spec = volume.at("spec");
-        if spec.given("iscsi").is_some() {
-            return Some(Self::iscsi(volume, node));
+        if let Some(source) = spec.given("iscsi") {
+            let handle = iscsi::handle(source.text("iqn"), source.int("lun").unwrap_or_default());
+            return Some(Self::built_in(volume, source, iscsi::ATTACHER, &handle, node));
+        }
+        if let Some(source) = spec.given("rbd") {
+            let handle = rbd::handle(source.text("pool"), source.text("image"));
+            return Some(Self::built_in(volume, source, rbd::ATTACHER, &handle, node));
         }
         let csi = spec.given("csi")?;
         let (driver, handle) = (csi.text("driver"), csi.text("volumeHandle"));
@@ -85,20 +91,18 @@ impl Need {
         })
     }
 
-    /// An `iscsi` volume goes by the names of a CSI volume, with a built-in attacher.
-    fn iscsi(volume: &Object, node: &str) -> Self {
+    /// An `iscsi` or `rbd` volume goes by the names of a CSI volume, with a built-in attacher.
+    fn built_in(volume: &Object, source: &Value, attacher: &str, handle: &str, node: &str) -> Self {
         let spec = volume.at("spec");
-        let source = spec.at("iscsi");
-        let handle = iscsi::handle(source.text("iqn"), source.int("lun").unwrap_or_default());
         let modes: Vec<&str> = spec.texts("accessModes").collect();
         let sharing = Sharing::of(&modes, source.flag("readOnly"), spec.text("volumeMode") == "Block");
         Self {
-            attachment: attachment_name(iscsi::ATTACHER, &handle, node),
+            attachment: attachment_name(attacher, handle, node),
             volume: volume.name().to_owned(),
-            reported_as: format!("{CSI}{}^{handle}", iscsi::ATTACHER),
+            reported_as: format!("{CSI}{attacher}^{handle}"),
             is_exclusive: sharing == Sharing::Exclusive,
             pods: Vec::new(),
-            driver: iscsi::ATTACHER.to_owned(),
+            driver: attacher.to_owned(),
             node: node.to_owned(),
         }
     }

@@ -143,11 +143,11 @@ impl Pass<'_> {
         (Some(patch::write_to(NODES, node, WriteKind::PatchStatus(patch))), events)
     }
 
-    /// An `iscsi` volume has no external attacher, and is attached as soon as it has its attachment.
+    /// An `iscsi` or `rbd` volume has no external attacher, and is attached as soon as it has its attachment.
     fn complete_built_in(&self) -> Vec<Write> {
         let is_due = |attachment: &Record| {
             let object = attachment.object();
-            object.text(&["spec", "attacher"]) == barque_api::iscsi::ATTACHER
+            matches!(object.text(&["spec", "attacher"]), barque_api::iscsi::ATTACHER | barque_api::rbd::ATTACHER)
                 && !object.at("status").flag("attached")
                 && self.needs.volumes.iter().any(|need| need.attachment == object.name())
         };

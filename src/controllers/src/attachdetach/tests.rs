@@ -140,16 +140,25 @@ fn a_node_hears_that_a_volume_goes_before_it_is_detached() {
 
 #[test]
 fn an_iscsi_file_system_needs_no_attacher_and_is_on_one_node_at_a_time() {
-    const DISK: &str = "kubernetes.io/csi/iscsi.barque.dev^iqn.2026-01.org.example:a:1";
+    let source = json!({"targetPortal": "p", "iqn": "iqn.2026-01.org.example:a", "lun": 1});
+    check_built_in("iscsi", source, "kubernetes.io/csi/iscsi.barque.dev^iqn.2026-01.org.example:a:1");
+}
+
+#[test]
+fn an_rbd_file_system_needs_no_attacher_and_is_on_one_node_at_a_time() {
+    let source = json!({"monitors": ["m"], "pool": "p", "image": "i"});
+    check_built_in("rbd", source, "kubernetes.io/csi/rbd.barque.dev^p/i");
+}
+
+fn check_built_in(kind: &str, source: Value, disk: &str) {
     let mut cluster = cluster();
     volume(&mut cluster, "disk", "ReadWriteMany");
-    let source = json!({"targetPortal": "p", "iqn": "iqn.2026-01.org.example:a", "lun": 1});
-    cluster.patch(VOLUMES, "", "disk", json!({"spec": {"csi": null, "iscsi": source}}));
+    cluster.patch(VOLUMES, "", "disk", json!({"spec": {"csi": null, kind: source}}));
     pod(&mut cluster, "a", "n1", "disk");
     cluster.settle();
-    assert_eq!(reported(&cluster, "n1"), json!([{"name": DISK, "devicePath": ""}]));
+    assert_eq!(reported(&cluster, "n1"), json!([{"name": disk, "devicePath": ""}]));
 
-    use_volumes(&mut cluster, "n1", &[DISK]);
+    use_volumes(&mut cluster, "n1", &[disk]);
     pod(&mut cluster, "b", "n2", "disk");
     end_pod(&mut cluster, "a");
     cluster.advance(Duration::from_secs(2));
@@ -160,7 +169,7 @@ fn an_iscsi_file_system_needs_no_attacher_and_is_on_one_node_at_a_time() {
     cluster.advance(Duration::from_secs(2));
     cluster.settle();
     assert_eq!(attached_to(&cluster), ["n2"]);
-    assert_eq!(reported(&cluster, "n2"), json!([{"name": DISK, "devicePath": ""}]));
+    assert_eq!(reported(&cluster, "n2"), json!([{"name": disk, "devicePath": ""}]));
 }
 
 #[test]

@@ -19,9 +19,12 @@ const SAMPLES: u64 = 4096;
 /// The most that one blocking call reads.
 const STEP_BYTES: u64 = 32 * MIB;
 
+fn steps(from: u64, to: u64) -> impl Iterator<Item = Range<u64>> {
+    (from..to).step_by(STEP_BYTES as usize).map(move |at| at..to.min(at + STEP_BYTES))
+}
+
 /// What to read of a device of this size.
 fn ranges(size: u64) -> Vec<Range<u64>> {
-    let steps = |from: u64, to: u64| (from..to).step_by(STEP_BYTES as usize).map(move |at| at..to.min(at + STEP_BYTES));
     if size <= WHOLE_BYTES {
         return steps(0, size).collect();
     }
@@ -52,7 +55,13 @@ pub async fn check(device: &Path) -> Result<(), Failure> {
         size => Ok(size),
     })
     .await?;
-    for range in ranges(size) {
+    check_extents(device, ranges(size)).await
+}
+
+/// Succeeds only if these parts were read, and are zero.
+pub async fn check_extents(device: &Path, extents: Vec<Range<u64>>) -> Result<(), Failure> {
+    let reads: Vec<Range<u64>> = extents.into_iter().flat_map(|extent| steps(extent.start, extent.end)).collect();
+    for range in reads {
         if let Some(offset) = blocking("read", device, move |device| find_data(device, range)).await? {
             return Err(Failure::NotBlank(offset));
         }

@@ -47,6 +47,30 @@ pub enum Failure {
     Reserved(u64),
     #[error("this node has lost the device's SCSI reservation; delete the Pods that use it here to mount it again")]
     ReservationLost,
+    #[error("rbd.{field} {value:?} is invalid: expected {expected}")]
+    RbdField { field: &'static str, value: String, expected: &'static str },
+    #[error("the Secret of rbd.secretRef has no entry `key`")]
+    NoRbdKey,
+    #[error("the image has id {found}, but the volume's had {wanted}: another image has taken its name")]
+    OtherImage { found: String, wanted: String },
+    #[error("the image is open in client {0}, which Barque has not recorded; waiting until that closes it")]
+    UnknownWatcher(String),
+    #[error(
+        "the image is locked by client {0}, which Barque has not recorded; if that has ended, run `rbd lock remove`"
+    )]
+    UnknownLocker(String),
+    #[error("the image is in use on node {node}, by client {address}")]
+    OtherWriter { node: String, address: String },
+    #[error("another node has taken the image; delete the Pods that use it on this node to mount it again")]
+    Displaced,
+    #[error("expected one mapping of the image by this agent, found {0}")]
+    Mappings(usize),
+    #[error("the device has {found} bytes, less than the volume's capacity of {wanted}")]
+    TooSmall { found: u64, wanted: u64 },
+    #[error(transparent)]
+    NotOwned(#[from] barque_api::rbd::NotOwned),
+    #[error(transparent)]
+    Ceph(#[from] barque_ceph::Error),
     #[error(transparent)]
     Other(#[from] Error),
 }

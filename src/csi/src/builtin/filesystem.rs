@@ -1,17 +1,13 @@
-//! Inspecting, creating and checking a device's file system.
+//! Inspecting, creating, checking and growing a device's file system.
 
-use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
-
 use super::failure::Failure;
 use super::mounter::Mounter;
-use super::system::{self, accept, blocking};
+use super::system::{self, accept};
 
-/// For `mkfs` and `fsck`.
+/// For `mkfs`, `fsck` and growing.
 const SLOW_TIMEOUT: Duration = Duration::from_hours(1);
 /// blkid's exit status if it recognizes nothing, or cannot read.
 const NO_SIGNATURE: i32 = 2;
@@ -49,6 +45,17 @@ impl Mounter {
         arguments.extend(["-q", path.as_str()]);
         system::run(&*self.runner, &program, &arguments, SLOW_TIMEOUT).await.map(drop)
     }
+
+    /// Grows a mounted file system to the size of its device.
+    pub async fn grow(&self, device: &Path, mount_point: &Path, fs_type: &str) -> Result<(), Failure> {
+        let (device, mount_point) = (device.display().to_string(), mount_point.display().to_string());
+        let (program, arguments) = match fs_type {
+            "xfs" => ("xfs_growfs", vec!["-d", mount_point.as_str()]),
+            "btrfs" => ("btrfs", vec!["filesystem", "resize", "max", mount_point.as_str()]),
+            _ => ("resize2fs", vec![device.as_str()]),
+        };
+        system::run(&*self.runner, program, &arguments, SLOW_TIMEOUT).await.map(drop)
+    }
 }
 
 /// What `blkid -o export` has found: a file system's type, or a description of something else.
@@ -59,22 +66,4 @@ fn describe(output: &str) -> String {
         (None, Some(kind)) => kind.to_owned(),
         (None, None) => "an unknown signature".to_owned(),
     }
-}
-
-/// Flushes a device, or returns false if the kernel has it mounted or claimed. A failed flush is only
-/// logged: the kernel has dropped those pages, so they cannot reach the target later.
-pub async fn flush_if_idle(device: &Path) -> Result<bool, Failure> {
-    blocking("flush", device, |device| {
-        let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
-        let flushed = match rustix::fs::open(device, flags, Mode::empty()) {
-            Err(Errno::BUSY) => return Ok(false),
-            Err(errno) => Err(std::io::Error::from(errno)),
-            Ok(descriptor) => File::from(descriptor).sync_all(),
-        };
-        if let Err(error) = flushed {
-            tracing::warn!(device = %device.display(), %error, "cannot flush a device");
-        }
-        Ok(true)
-    })
-    .await
 }

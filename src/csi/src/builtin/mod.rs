@@ -6,6 +6,7 @@
 
 pub mod blank;
 pub mod failure;
+pub mod fields;
 pub mod filesystem;
 pub mod mounter;
 pub mod system;

@@ -60,13 +60,13 @@ fn package(program: &str) -> &'static str {
     match program {
         "iscsiadm" => "open-iscsi",
         "sg_persist" => "sg3-utils",
-        "mkfs.xfs" => "xfsprogs",
-        "mkfs.btrfs" => "btrfs-progs",
-        "mount.ceph" => "ceph-common",
+        "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
+        "mkfs.btrfs" | "btrfs" => "btrfs-progs",
+        "mount.ceph" | "rbd" => "ceph-common",
         "ceph-fuse" => "ceph-fuse",
         "mount.glusterfs" => "glusterfs-client",
         "mount" | "umount" => "mount",
-        "blkid" | "blockdev" => "util-linux",
+        "blkid" | "blockdev" | "wipefs" => "util-linux",
         _ => "e2fsprogs",
     }
 }

@@ -72,6 +72,7 @@ impl Task {
         self.mount().record.published = false;
         if record.staged && self.sharing_the_stage().is_empty() {
             unstage.await?;
+            self.remove_rbd_writer();
         }
         self.mount().record.staged = false;
         paths::blocking(move || record.delete(&dir)).await

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use barque_api::iscsi::{ATTACHER, Sharing, handle};
+use barque_api::iscsi::{ATTACHER, handle};
 use barque_api::k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, ISCSIPersistentVolumeSource, ISCSIVolumeSource, PersistentVolumeSpec, Pod,
     SecretReference,
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Strings;
 use crate::builtin::failure::Failure;
+use crate::builtin::fields::{given, read_only_and_shared, secret_of};
 use crate::builtin::filesystem::FILE_SYSTEMS;
 use crate::volume::digest;
 
@@ -64,22 +65,14 @@ impl Disk {
     /// `None` for other types of volume.
     pub fn persistent(pod: &Pod, spec: &PersistentVolumeSpec) -> Option<Self> {
         let mut disk = Self::new(pod, spec.iscsi.clone()?);
-        let modes: Vec<&str> = spec.access_modes.iter().flatten().map(String::as_str).collect();
-        let sharing = Sharing::of(&modes, disk.read_only, spec.volume_mode.as_deref() == Some("Block"));
-        let mut options = spec.mount_options.iter().flatten().flat_map(|option| option.split(','));
-        disk.read_only |= sharing == Sharing::ReadOnly || options.any(|option| option == "ro");
-        disk.shared = sharing == Sharing::Writable;
+        (disk.read_only, disk.shared) = read_only_and_shared(spec, disk.read_only);
         Some(disk)
     }
 
     fn new(pod: &Pod, source: ISCSIPersistentVolumeSource) -> Self {
-        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (chap_discovery, chap_session) =
             (source.chap_auth_discovery == Some(true), source.chap_auth_session == Some(true));
-        let secret = source.secret_ref.filter(|_| chap_discovery || chap_session).map(|secret| {
-            let namespace = given(secret.namespace).or_else(|| pod.metadata.namespace.clone());
-            (namespace.unwrap_or_default(), secret.name.unwrap_or_default())
-        });
+        let secret = source.secret_ref.filter(|_| chap_discovery || chap_session).map(|secret| secret_of(pod, secret));
         let mut portals = vec![source.target_portal];
         portals.extend(source.portals.unwrap_or_default());
         Self {
@@ -109,11 +102,6 @@ impl Disk {
     /// The name of its open-iscsi interface, and of its files on the node.
     pub fn name(&self) -> String {
         format!("barque-{}", &digest(&[&handle(&self.iqn, self.lun.into())])[..32])
-    }
-
-    pub fn secret_reference(&self) -> Option<SecretReference> {
-        let (namespace, name) = self.secret.clone()?;
-        Some(SecretReference { name: Some(name), namespace: Some(namespace) })
     }
 
     /// Checks every field, and returns the distinct portals.

@@ -1,13 +1,16 @@
 //! The order of the steps that make a logical unit usable on a node, and of those that give it up.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 use super::lun::Lun;
 use super::reservation::{Access, Notice};
 use super::session::names;
 use crate::builtin::blank;
 use crate::builtin::failure::Failure;
-use crate::builtin::filesystem::flush_if_idle;
 use crate::builtin::system::blocking;
 use crate::{Error, Strings};
 
@@ -98,4 +101,22 @@ impl Lun {
         let holders = self.in_sysfs(device).join("holders");
         Ok(!blocking("read", &holders, names).await?.is_empty())
     }
+}
+
+/// Flushes a device, or returns false if the kernel has it mounted or claimed. A failed flush is only
+/// logged: the kernel has dropped those pages, so they cannot reach the target later.
+async fn flush_if_idle(device: &Path) -> Result<bool, Failure> {
+    blocking("flush", device, |device| {
+        let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
+        let flushed = match rustix::fs::open(device, flags, Mode::empty()) {
+            Err(Errno::BUSY) => return Ok(false),
+            Err(errno) => Err(std::io::Error::from(errno)),
+            Ok(descriptor) => File::from(descriptor).sync_all(),
+        };
+        if let Err(error) = flushed {
+            tracing::warn!(device = %device.display(), %error, "cannot flush an iSCSI device");
+        }
+        Ok(true)
+    })
+    .await
 }

@@ -9,6 +9,7 @@ use super::disk::Disk;
 use super::lun::Lun;
 use super::reservation::{Access, Notice, key_of};
 use crate::builtin::failure::Failure;
+use crate::builtin::fields::secret_reference;
 use crate::builtin::mounter::Mounter;
 use crate::record::Record;
 use crate::task::Task;
@@ -61,7 +62,7 @@ impl Task {
     async fn set_up_iscsi(&self, volume: &Volume, lun: &Lun, access: Access) -> Result<(), Error> {
         lun.disk.check()?;
         self.confirm(volume).await?;
-        let secret = api::secret(&self.host, &lun.disk.secret_reference()).await?;
+        let secret = api::secret(&self.host, &secret_reference(&lun.disk.secret)).await?;
 
         let _operation = self.operation.lock().await;
         self.check_sharing(volume, "iqn and lun")?;

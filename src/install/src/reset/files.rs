@@ -77,6 +77,7 @@ const KUBELET_SUBDIRS: &[&str] = &[
     "plugins/kubernetes.io/csi/volumeDevices",
     "plugins/kubernetes.io/csi",
     "plugins/kubernetes.io/iscsi",
+    "plugins/kubernetes.io/rbd",
     "plugins/kubernetes.io",
     "plugins",
     "plugins_registry",

@@ -57,17 +57,18 @@ fn adapt_with(
     Ok(())
 }
 
-/// Files of the host, of an NFS server or of a read-only claim keep their labels.
+/// Files of the host, of a file server or of a read-only claim keep their labels.
 fn may_relabel(desired: &Desired, volume: &Volume) -> bool {
     let Some((claim, _)) = claim(&desired.pod, volume) else {
         let read_only = volume.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true))
-            || volume.iscsi.as_ref().is_some_and(|iscsi| iscsi.read_only == Some(true));
-        return volume.host_path.is_none() && volume.nfs.is_none() && !read_only;
+            || volume.iscsi.as_ref().is_some_and(|iscsi| iscsi.read_only == Some(true))
+            || volume.rbd.as_ref().is_some_and(|rbd| rbd.read_only == Some(true));
+        return volume.host_path.is_none() && !crate::volumes::is_share(volume) && !read_only;
     };
     let spec = desired.volumes.get(&claim).and_then(|volume| volume.spec.as_ref());
     let is_managed = spec
         .is_some_and(|spec| spec.local.is_some() || spec.csi.as_ref().is_some_and(|csi| csi.read_only != Some(true)));
-    let is_writable_disk = spec.is_some_and(|spec| barque_csi::is_writable_iscsi(&desired.pod, spec));
+    let is_writable_disk = desired.volumes.get(&claim).is_some_and(|it| barque_csi::is_writable_disk(&desired.pod, it));
     (is_managed || is_writable_disk) && !is_read_only(volume)
 }
 
