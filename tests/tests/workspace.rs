@@ -85,9 +85,10 @@ const README_LINES: usize = 80;
 /// begin, there are neither extension API servers nor elections, and without
 /// sessions there are no nodes.
 /// Simulated nodes serve no load balancers, run no Traefik and hold no fencing leases or images.
-/// There is no DNS server to update, no ACME server and no bucket. Releases are recorded by the HTTP server.
+/// There is no DNS server to update, no ACME server, no Ceph and no bucket. Releases are recorded by the HTTP server.
 const NOT_IN_SCENARIOS: &[&str] = &[
     "volume-backups",
+    "ceph-volumes",
     "shipped-images",
     "acme",
     "bootstrap",

@@ -1,6 +1,7 @@
 //! Every route below `/barque/v1`. Masters route, authorize and decode by this table, and clients
 //! encode and retry by it.
 
+use barque_api::rbd::Ownership;
 use barque_api::volume_move::Move;
 pub use barque_routes::{Bytes, Raw, Route, escape, invalid_body, releases};
 use barque_routes::{Pairs, routes};
@@ -20,7 +21,7 @@ use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
 use crate::timeline::Timeline;
 use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
-use crate::volumes::{CheckMove, VolumeList};
+use crate::volumes::{Adoption, CheckMove, VolumeList};
 
 routes! {
     /// The CA certificates, PEM.
@@ -164,6 +165,13 @@ routes! {
     CopyVolume { name: String } body: Move = POST "/volumes/{name}/copy" => 200 Raw, Url, IfNotExecuted;
     /// Deletes the directory that a move leaves behind, with the same response.
     CleanUpVolume { name: String } body: Move = POST "/volumes/{name}/cleanup" => 200 Raw, Url, IfNotExecuted;
+
+    /// Which RBD images the cluster may write to. Nodes have no role that would grant the URL.
+    #[non_exhaustive]
+    GetCephOwnership {} = GET "/ceph/ownership" => 200 Ownership, Authenticated, Always;
+    /// Takes over the RBD images of earlier epochs. Without `confirm` it changes nothing.
+    #[non_exhaustive]
+    AdoptCephVolumes { confirm: bool } = POST "/ceph/adoption" => 200 Adoption, ClusterAdmin("adopt volumes"), Always;
 
     /// The backups of a namespace's claims, or of all. As for the next four, the handler authorizes by the claims.
     ListVolumeBackups { namespace: String, claim: String } =

@@ -63,3 +63,32 @@ pub enum Progress {
         message: String,
     },
 }
+
+/// The response to `POST /barque/v1/ceph/adoption`: the state before it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Adoption {
+    /// The cluster was restored or recovered, and has not adopted since.
+    pub is_needed: bool,
+    /// Inline volumes are adopted too, but not listed.
+    pub volumes: Vec<AdoptedVolume>,
+}
+
+/// An `rbd` PersistentVolume of an earlier epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AdoptedVolume {
+    /// Its name.
+    pub name: String,
+    /// `NAMESPACE/NAME`
+    pub claim: Option<String>,
+}
+
+impl AdoptedVolume {
+    /// Describes a PersistentVolume.
+    pub fn of(volume: &barque_api::Object) -> Self {
+        let [namespace, claim] = ["namespace", "name"].map(|field| volume.text(&["spec", "claimRef", field]));
+        Self { name: volume.name().to_owned(), claim: (!claim.is_empty()).then(|| format!("{namespace}/{claim}")) }
+    }
+}

@@ -14,12 +14,23 @@ pub const IMAGE_ID: &str = "barque.dev/rbd-image-id";
 pub const SECRET_KEY: &str = "key";
 /// The optional key of that Secret whose comma-separated monitors replace the volume's, which cannot be changed.
 pub const SECRET_MONITORS: &str = "monitors";
+/// The same for the user.
+pub const SECRET_USER: &str = "user";
+/// The Secret of provisioned volumes, which the leader keeps equal to `volumes.ceph`.
+pub const SECRET_NAME: &str = "barque-ceph";
+/// Its namespace.
+pub const SECRET_NAMESPACE: &str = "kube-system";
 /// The route that returns the cluster's [`Ownership`] to a node.
 pub const OWNERSHIP_PATH: &str = "/barque/v1/ceph/ownership";
 
 /// Identifies an image, whichever monitor leads to it.
 pub fn handle(pool: &str, image: &str) -> String {
     format!("{pool}/{image}")
+}
+
+/// Whether the leader has created a PersistentVolume's image.
+pub fn is_provisioned(volume: &crate::Object) -> bool {
+    volume.annotation("pv.kubernetes.io/provisioned-by") == Some(PROVISIONER) && volume.get(&["spec", "rbd"]).is_some()
 }
 
 /// A cluster between two restores. An image's metadata names the one that may write to it.

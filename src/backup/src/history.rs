@@ -20,7 +20,7 @@ pub struct History {
     epochs: Vec<u32>,
     /// When a leader first saw the last one, as Unix time.
     pub since: i64,
-    /// The cluster is a copy, and its original has this `s3://BUCKET/PREFIX`.
+    /// The cluster is a copy, and its original has this `s3://BUCKET/PREFIX`, which is empty without a bucket.
     pub copy_of: Option<String>,
     /// It backed volumes up before this record existed, and so keeps the defaults of that time.
     pub has_early_backups: bool,

@@ -1,22 +1,34 @@
 //! The masters' part in Ceph RBD volumes. See `docs/rfd/0029-ceph.md`.
 
+mod adoption;
+mod class;
 pub mod health;
+mod images;
+mod plan;
+mod provisioner;
+mod routes;
+#[cfg(test)]
+mod tests;
+mod worker;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_master::ceph::Ceph;
-use barque_raft::RaftStore;
-use barque_runtime::{Duty, DutyContext};
+use barque_runtime::{Duty, DutyContext, drive, run_controller};
+
+pub use crate::adoption::{adoption_finding, adoption_hint, unadopted};
+use crate::class::ClassController;
+use crate::provisioner::Provisioner;
+pub use crate::routes::register;
 
 /// The leader's duty. `ceph` is from [`Ceph::read`]: a master restarts when the setting changes.
-pub fn duty(ceph: Option<Ceph>, store: RaftStore) -> Arc<dyn Duty> {
-    Arc::new(CephVolumes { ceph, store })
+pub fn duty(ceph: Option<Ceph>) -> Arc<dyn Duty> {
+    Arc::new(CephVolumes { ceph })
 }
 
 struct CephVolumes {
     ceph: Option<Ceph>,
-    store: RaftStore,
 }
 
 #[async_trait]
@@ -26,7 +38,12 @@ impl Duty for CephVolumes {
     }
 
     async fn run(&self, context: DutyContext) {
-        let images = context.token.revoked();
-        tokio::join!(images, health::run(self.ceph.as_ref(), &context));
+        let images = drive(Provisioner::new(self.ceph.clone()), &context);
+        let class = async {
+            if let Some(ceph) = &self.ceph {
+                run_controller(Arc::new(ClassController(ceph.clone())), context.clone()).await;
+            }
+        };
+        tokio::join!(images, class, health::run(self.ceph.as_ref(), &context));
     }
 }

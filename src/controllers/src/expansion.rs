@@ -6,7 +6,7 @@
 
 use barque_api::Object;
 use barque_api::quantity::Quantity;
-use barque_api::{nfs_volumes, node_volumes};
+use barque_api::{nfs_volumes, node_volumes, rbd};
 use barque_runtime::{Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext};
 
 use crate::binder::{CLAIMS, VOLUMES};
@@ -56,6 +56,7 @@ impl Controller for ExpansionController {
             volume.text(&["spec", "claimRef", "uid"]) == record.uid()
                 && node_volumes::node(volume).is_none()
                 && !nfs_volumes::is_provisioned(volume)
+                && !rbd::is_provisioned(volume)
         });
         if !waits || !is_foreign {
             return Reconcile::done();

@@ -77,5 +77,6 @@ pub use node::{
     Brake, FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, is_absent_since_restore,
     nodes_after_restore, unfit_cause, unfit_nodes_duty,
 };
+pub use node_volumes::provisioning;
 pub use podgc::PodGcOptions;
 pub use root_ca::CaSource;

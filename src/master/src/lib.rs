@@ -2,9 +2,9 @@
 //! addresses, and its connections to members and nodes. `barque-server` assembles them.
 
 pub mod access;
-pub mod ceph;
 pub mod agent_address;
 pub mod announce;
+pub mod ceph;
 pub mod error;
 pub mod fitness;
 pub mod master_names;

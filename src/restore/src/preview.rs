@@ -33,7 +33,7 @@ pub enum Target<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Difference {
-    /// `members`, `nodes`, `settings`, `keys` or `revocations`.
+    /// `members`, `nodes`, `settings`, `keys`, `revocations` or `volumes`.
     pub topic: &'static str,
     /// What happens.
     pub text: String,

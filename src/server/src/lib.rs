@@ -17,6 +17,7 @@ mod usage;
 mod witness;
 
 pub use barque_apiserver::pipeline::releases::references;
+pub use barque_ceph_volumes::adoption_hint;
 pub use barque_certificates::kubeconfigs;
 pub use barque_cluster_settings as cluster_settings;
 pub use barque_master::error::ServerError;

@@ -280,7 +280,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let volume_backups =
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
     all.push(volume_backups.duty());
-    all.push(barque_ceph_volumes::duty(ceph, store.clone()));
+    all.push(barque_ceph_volumes::duty(ceph));
     all.push(shipping.duty());
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
@@ -365,6 +365,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     metrics.lock().register_collector(Box::new(findings));
     VolumePaths::new(Arc::clone(&pipeline), Arc::clone(&node_streams), operations.clone()).register(&mut router);
     volume_backups.register(&mut router);
+    barque_ceph_volumes::register(&mut router, store.clone(), World::system());
     shipping.register(&mut router);
     copies.register(&mut router);
     router.route(&timeline, TimelineService::report);

@@ -13,7 +13,7 @@ use barque_raft::backup::BackupError;
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
 use barque_raft::{Epoch, KeyRing, Member, Superseded, Vault};
 use barque_server::restore::{LastSeen, Objects, Target, running_master};
-use barque_server::{ServerError, replica};
+use barque_server::{ServerError, adoption_hint, replica};
 use barque_store::{EventKind, MasterId, Revision};
 use clap::Args;
 use serde_json::{Value, json};
@@ -229,7 +229,10 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     if plan.members.is_empty() {
         plan.members = members;
     }
-    let preview = backup.preview(Target::SameMachines(&plan.members))?;
+    let mut preview = backup.preview(Target::SameMachines(&plan.members))?;
+    if let Some(hint) = adoption_hint(backup.snapshot()) {
+        preview.add("volumes", false, hint);
+    }
     if args.dry_run {
         let document = json!({"backup": data::describe(backup.header()), "preview": preview});
         args.output.print(&document, format!("{preview}nothing was changed"));
@@ -295,10 +298,14 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
         args.output.print(&describe(&found), told(&found, &config.name).trim_end());
         return Ok(());
     }
-    let members: Vec<Member> = recovery::inspect(&options)?.members.into_iter().map(|(member, _)| member).collect();
+    let (found, hint) = recovery::inspect_state(&options).map(|(found, state)| (found, adoption_hint(&state)))?;
+    let members: Vec<Member> = found.members.into_iter().map(|(member, _)| member).collect();
     let known = others(&config, &options, &members, args.force).await?;
     let survivors: Option<BTreeSet<String>> = args.survivors.map(|names| names.into_iter().collect());
     let recovered = recovery::recover(&options, &plan(&config, known), survivors.as_ref())?;
+    if let Some(hint) = hint {
+        errln!("note: {hint}");
+    }
     if args.output == Output::Json {
         let document = json!({
             "before": describe(&recovered.before), "epoch": recovered.epoch, "revision": recovered.revision.0,

@@ -186,8 +186,9 @@ fn bind(claim: &Claim, volume: &Volume) -> Reconcile {
         reconcile.writes.push(patched(CLAIMS, &claim.record, patch));
     }
     let spec = volume.record.object();
-    // A CSI volume grows before its file system: the resizer or the node updates the claim.
-    let resized_elsewhere = spec.get(&["spec", "csi"]).is_some() && object.text(&["status", "phase"]) == "Bound";
+    // A CSI or RBD volume grows before its file system: the resizer or the node updates the claim.
+    let is_disk = spec.get(&["spec", "csi"]).is_some() || spec.get(&["spec", "rbd"]).is_some();
+    let resized_elsewhere = is_disk && object.text(&["status", "phase"]) == "Bound";
     let reported = object.get(&["status", "capacity"]).filter(|_| resized_elsewhere);
     let wanted = json!({
         "phase": "Bound",

@@ -23,8 +23,11 @@ use crate::indexes::{Indexes, Typed, decode};
 use crate::protection::claims_of;
 use crate::{patch, pods};
 
+/// The storage name of PersistentVolumeClaims.
 pub const CLAIMS: &str = "persistentvolumeclaims";
+/// The storage name of PersistentVolumes.
 pub const VOLUMES: &str = "persistentvolumes";
+/// The storage name of StorageClasses.
 pub const CLASSES: &str = "storageclasses.storage.k8s.io";
 /// Annotation of a claim: its binding is complete.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";

@@ -9,6 +9,7 @@
 mod first_use;
 pub mod nfs;
 mod provision;
+pub mod provisioning;
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use barque_api::k8s_openapi::api::core::v1::PersistentVolumeClaimSpec;
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
 use barque_api::node_volumes::{DIRECTORY, ENFORCE_SIZE, FINALIZER, NODE, PROVISIONER};
 use barque_api::volume_restore::{self, Phase, Restore, SOURCE_GROUP, SOURCE_KIND};
-use barque_runtime::{EventType, Reconcile, ReconcileContext};
+use barque_runtime::{EventNote, EventType, Reconcile, ReconcileContext, Snapshot};
 use serde_json::{Value, json};
 
 use super::NODES;
@@ -21,7 +21,7 @@ pub fn provision(
     spec: &PersistentVolumeClaimSpec,
     class: &Typed<StorageClass>,
 ) -> Reconcile {
-    if !is_due(context, claim, &class.value) {
+    if !is_due(&context.snapshot, claim, &class.value) {
         return Reconcile::done();
     }
     let selected = claim.record.object().annotation(SELECTED_NODE);
@@ -108,10 +108,10 @@ fn volume_name(claim: &Claim) -> String {
 }
 
 /// Whether the claim has no volume yet, and does not wait for its first Pod.
-pub fn is_due(context: &ReconcileContext, claim: &Claim, class: &StorageClass) -> bool {
+pub fn is_due(snapshot: &Snapshot, claim: &Claim, class: &StorageClass) -> bool {
     let waits = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
         && claim.record.object().annotation(SELECTED_NODE).is_none();
-    !waits && context.snapshot.find(VOLUMES, "", &volume_name(claim)).is_none()
+    !waits && snapshot.find(VOLUMES, "", &volume_name(claim)).is_none()
 }
 
 /// An unused volume for the claim, still without a source.
@@ -147,12 +147,12 @@ pub fn new_volume(
 
 /// Creates the claim's volume, with an event.
 pub fn create(claim: &Claim, volume: Object) -> Reconcile {
-    let text = format!("Successfully provisioned volume {}", volume.name());
-    Reconcile {
-        writes: vec![patch::create(VOLUMES, volume)],
-        events: vec![note(claim, EventType::Normal, "ProvisioningSucceeded", text)],
-        ..Reconcile::default()
-    }
+    Reconcile { writes: vec![patch::create(VOLUMES, volume)], events: vec![success(claim)], ..Reconcile::default() }
+}
+
+pub fn success(claim: &Claim) -> EventNote {
+    let text = format!("Successfully provisioned volume {}", volume_name(claim));
+    note(claim, EventType::Normal, "ProvisioningSucceeded", text)
 }
 
 /// What a claim or its class asks for that a directory cannot be.
@@ -191,7 +191,11 @@ pub fn unsupported_claim(spec: &PersistentVolumeClaimSpec) -> Option<&'static st
 
 /// The event of a claim that gets no volume.
 pub fn failed(claim: &Claim, class: &Typed<StorageClass>, why: &str) -> Reconcile {
+    Reconcile { events: vec![failure(claim, class, why)], ..Reconcile::default() }
+}
+
+pub fn failure(claim: &Claim, class: &Typed<StorageClass>, why: &str) -> EventNote {
     let class: Value = json!(&*class.record.key().object.name);
     let text = format!("failed to provision volume with StorageClass {class}: {why}");
-    Reconcile { events: vec![note(claim, EventType::Warning, "ProvisioningFailed", text)], ..Reconcile::default() }
+    note(claim, EventType::Warning, "ProvisioningFailed", text)
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use barque_api::k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, PersistentVolume, Pod, RBDPersistentVolumeSource, RBDVolumeSource, SecretReference,
 };
-use barque_api::rbd::{ATTACHER, IMAGE_ID, SECRET_KEY, SECRET_MONITORS, handle};
+use barque_api::rbd::{ATTACHER, IMAGE_ID, SECRET_KEY, SECRET_MONITORS, SECRET_USER, handle};
 use barque_ceph::{Client, Credential, Image};
 use serde::{Deserialize, Serialize};
 
@@ -112,7 +112,8 @@ impl Disk {
         } else {
             return Err(invalid("keyring", self.keyring.as_str(), "an absolute path of letters, digits and ._-@+"));
         };
-        let client = Client::new(&self.current_monitors(secret), &self.user, credential)?;
+        let user = secret.get(SECRET_USER).unwrap_or(&self.user);
+        let client = Client::new(&self.current_monitors(secret), user, credential)?;
         Ok(Image::new(client, &self.pool, &self.image)?)
     }
 }

@@ -155,6 +155,9 @@ pub(crate) async fn write_for(
             ),
         );
     }
+    if let Some(hint) = barque_server::adoption_hint(backup.objects.snapshot()).filter(|_| !plan.is_copy) {
+        preview.add("volumes", false, hint);
+    }
     out!("{preview}{volumes}");
     files::create_dir(&place.dir.join(PKI))?;
     files::write(&marker(place), restore.source.as_bytes())?;

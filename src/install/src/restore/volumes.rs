@@ -15,12 +15,13 @@ use super::source::{self, Credentials, Opened};
 use super::{bucket, master_files};
 use crate::error::Error;
 
-/// With these, a copy would take its original's names, use up its ACME limits, write to its bucket, or notify
+/// With these, a copy would take its original's names, use up its ACME limits, write to its bucket or Ceph, or notify
 /// and send heartbeats in its name.
-const OF_A_COPY: [(&str, Value); 5] = [
+const OF_A_COPY: [(&str, Value); 6] = [
     ("notifications", Value::Null),
     ("publish", Value::Null),
     ("acme", Value::Null),
+    ("volumes.ceph", Value::Null),
     ("backup.enabled", Value::Bool(false)),
     ("backup.volumes.enabled", Value::Bool(false)),
 ];

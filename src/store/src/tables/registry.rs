@@ -73,6 +73,10 @@ tables! {
     VOLUME_LINEAGES: "volumelineages.barque", Keep, Namespace, Value;
     /// The epochs that the cluster descends from, and whether it is a copy.
     BACKUP_HISTORY: "backuphistory.barque", Keep, Cluster, Value;
+    /// The epoch in which an administrator has adopted the RBD images of earlier ones.
+    RBD_ADOPTIONS: "rbdadoptions.barque", Drop, Cluster, Value;
+    /// The RBD images that are being created, and have no PersistentVolume yet.
+    RBD_CREATIONS: "rbdcreations.barque", Drop, Namespace, Value;
 
     /// The timeline's entries about the cluster.
     TIMELINE: "timeline.barque", Keep, Cluster, Value;

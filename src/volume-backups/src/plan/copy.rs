@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use barque_api::{Object, node_volumes};
+use barque_api::{Object, node_volumes, rbd};
 use barque_backup::History;
 use barque_store::tables::{DecodeError, registry};
 use barque_store::{Op, Snapshot};
@@ -26,8 +26,9 @@ const KEPT_FIELDS: [&str; 6] =
 
 pub fn changes(snapshot: &Snapshot, request: &PlanRequest) -> Result<Vec<Op>, DecodeError> {
     let mut history = History::of(snapshot)?;
-    history.copy_of = request.config.s3.as_ref().map(|s3| s3.location());
+    history.copy_of = Some(request.config.s3.as_ref().map_or_else(String::new, |s3| s3.location()));
     let dropped = DROPPED.iter().flat_map(|resource| snapshot.list(resource, None));
+    let dropped = dropped.chain(snapshot.find("secrets", rbd::SECRET_NAMESPACE, rbd::SECRET_NAME));
     Ok(dropped.map(|record| Op::Delete(record.key().clone())).chain([history.put()]).collect())
 }
 

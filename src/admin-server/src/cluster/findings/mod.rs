@@ -91,6 +91,10 @@ impl ClusterPaths {
         health.findings.extend(nodes::findings(&snapshot, self.world.now()));
         placement::add(health, &snapshot, self.world.now());
         health.findings.extend(super::reissue::finding(&snapshot));
+        match barque_ceph_volumes::adoption_finding(&snapshot, term.epoch()) {
+            Ok(finding) => health.findings.extend(finding),
+            Err(error) => health.findings.push(undecodable(Area::Storage, &error)),
+        }
         // A rollout and a join have their lines above, by master.
         let others = health.operations.iter().filter(|it| !matches!(it.kind, Kind::Settings | Kind::Join));
         health.findings.extend(others.map(|it| {

@@ -1,6 +1,7 @@
 //! `barque volume`: lists, moves and abandons node-local volumes, and backs claims up.
 
 mod abandon;
+mod adopt;
 mod backups;
 mod forget;
 mod list;
@@ -49,6 +50,8 @@ enum VolumeAction {
     Verify(backups::ClaimsArgs),
     /// Declare a claim's present data right, as after its backups have shrunk.
     Accept(review::AcceptArgs),
+    /// Take over the Ceph volumes after a restore or recovery. The original cluster must be off.
+    Adopt(adopt::AdoptArgs),
 }
 
 #[derive(Debug, Args)]
@@ -91,6 +94,7 @@ pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<()
         VolumeAction::Forget(args) => forget::run(&remote, &args, output).await,
         VolumeAction::Verify(args) => review::verify(&remote, &args, output).await,
         VolumeAction::Accept(args) => review::accept(&remote, &args, output).await,
+        VolumeAction::Adopt(args) => adopt::run(&remote, &args, output).await,
     }
 }
 

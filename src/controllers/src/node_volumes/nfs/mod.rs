@@ -16,9 +16,9 @@ use barque_api::k8s_openapi::api::storage::v1::StorageClass;
 use barque_api::nfs_volumes::{self, FINALIZER, PROVISIONER};
 use barque_runtime::{Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext};
 use barque_settings::NfsExport;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{PODS, first_use, grow, provision};
+use super::{PODS, first_use, grow, provision, provisioning};
 use crate::binder::{CLAIMS, CLASSES, Claim, VOLUMES, class, class_of_claim};
 use crate::indexes::{Indexes, Typed, decode};
 
@@ -106,7 +106,7 @@ fn create_volume(
     spec: &PersistentVolumeClaimSpec,
     class: &Typed<StorageClass>,
 ) -> Reconcile {
-    if !provision::is_due(context, claim, &class.value) {
+    if !provision::is_due(&context.snapshot, claim, &class.value) {
         return Reconcile::done();
     }
     if let Some(why) = provision::unsupported_claim(spec) {
@@ -121,23 +121,6 @@ fn create_volume(
     let directory = nfs_volumes::directory_name(&key.namespace, &key.name, volume.name());
     let path = format!("{}/{directory}", export.path().trim_end_matches('/'));
     volume.set(&["spec", "nfs"], json!({"server": export.server(), "path": path}));
-    if let Some(options) = &class.value.mount_options {
-        volume.set(&["spec", "mountOptions"], json!(options));
-    }
-    let terms = node_selector_terms(&class.value);
-    if !terms.is_empty() {
-        volume.set(&["spec", "nodeAffinity"], json!({"required": {"nodeSelectorTerms": terms}}));
-    }
+    provisioning::apply_class(&mut volume, &class.value);
     provision::create(claim, volume)
-}
-
-/// The class's `allowedTopologies`: the nodes that can reach the export.
-fn node_selector_terms(class: &StorageClass) -> Vec<Value> {
-    let terms = class.allowed_topologies.iter().flatten().map(|term| {
-        let labels = term.match_label_expressions.iter().flatten();
-        let expressions: Vec<Value> =
-            labels.map(|label| json!({"key": label.key, "operator": "In", "values": label.values})).collect();
-        json!({"matchExpressions": expressions})
-    });
-    terms.collect()
 }

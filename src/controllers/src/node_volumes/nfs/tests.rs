@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_api::Object;
 use barque_runtime::DeleteOptions;
+use serde_json::Value;
 
 use super::*;
 use crate::binder::{DEFAULT_CLASS, SELECTED_NODE, VolumeBinder};
