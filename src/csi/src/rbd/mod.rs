@@ -6,6 +6,7 @@
 
 mod device;
 mod disk;
+mod empty;
 mod stage;
 mod task;
 #[cfg(test)]

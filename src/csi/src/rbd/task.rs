@@ -8,9 +8,11 @@ use barque_ceph::{Image, Writer};
 
 use super::device::Mapping;
 use super::disk::Disk;
+use super::empty;
 use super::stage::Stage;
 use super::writers::{Access, check_id};
 use crate::builtin::failure::Failure;
+use crate::builtin::system::blocking;
 use crate::builtin::fields::secret_reference;
 use crate::task::Task;
 use crate::{Error, Host as _, Request, Volume, api, paths};
@@ -104,6 +106,9 @@ impl Task {
                 }
             }
             staged?;
+        }
+        if disk.image_id.is_some() && !volume.block && !volume.read_only {
+            blocking("prepare", &stage.path, empty::prepare).await?;
         }
         self.publish(volume).await?;
         Ok(self.apply_fs_group(volume).await?)
