@@ -537,6 +537,7 @@ impl Storage {
             }
             match claim.access {
                 Access::OnePod => needs.exclusive.push(key),
+                Access::OneNode if self.demand(claim) == Some(Demand::Client(Client::Rbd)) => needs.of_rbd.push(key),
                 Access::OneNode => needs.of_one_node.push(key),
                 _ => {}
             }
@@ -701,6 +702,8 @@ pub struct Needs {
     pub exclusive: Vec<ObjectName>,
     /// Claims that only the Pods of one node may use.
     pub(crate) of_one_node: Vec<ObjectName>,
+    /// The same on RBD, where a Pod on another node would wait for ever, whatever the settings.
+    pub(crate) of_rbd: Vec<ObjectName>,
 }
 
 impl Needs {

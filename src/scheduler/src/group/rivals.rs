@@ -26,7 +26,7 @@ impl Rivals {
         if let Some(needs) = needs {
             names.extend(needs.exclusive.iter().map(|claim| (claim.clone(), Rejection::ClaimInUse)));
             let of_one_node = needs.of_one_node.iter().filter(|_| state.profiles().enforces_read_write_once());
-            names.extend(of_one_node.map(|claim| (claim.clone(), Rejection::ClaimOnOtherNode)));
+            names.extend(of_one_node.chain(&needs.of_rbd).map(|claim| (claim.clone(), Rejection::ClaimOnOtherNode)));
         }
         let users = |(name, rejection): (ObjectName, Rejection)| {
             let by_node = state.users_by_node(&name).map(|(slot, count)| (slot, i64::from(count))).collect();
