@@ -135,6 +135,8 @@ impl Client {
 
     async fn json<T: DeserializeOwned>(&self, program: &'static str, arguments: &[&str]) -> Result<T, Error> {
         let output = self.run(program, &[arguments, &["--format=json"]].concat(), TIMEOUT).await?;
+        // Ceph 18 can print a bare `inf`.
+        let output = output.replace("\":inf", "\":null");
         // `rbd image-meta list` prints nothing for an image without metadata.
         serde_json::from_str(if output.trim().is_empty() { "null" } else { &output })
             .map_err(|error| Error::Decode(format!("the output of `{}`", command(program, arguments)), error))

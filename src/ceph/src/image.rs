@@ -79,12 +79,12 @@ impl Image {
         self.remove(&writer_key(id, address)).await
     }
 
-    /// Sets [`Metadata::is_formatting`].
-    pub async fn set_formatting(&self, id: &str) -> Result<(), Error> {
-        self.set(FORMATTING, id).await
+    /// Sets [`Metadata::formatter`].
+    pub async fn set_formatting(&self, address: &str) -> Result<(), Error> {
+        self.set(FORMATTING, address).await
     }
 
-    /// Clears [`Metadata::is_formatting`].
+    /// Clears [`Metadata::formatter`].
     pub async fn clear_formatting(&self) -> Result<(), Error> {
         self.remove(FORMATTING).await
     }

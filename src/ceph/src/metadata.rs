@@ -38,8 +38,8 @@ pub struct Metadata {
     pub owner: Option<Owner>,
     /// The image's own id, if Barque has created it.
     pub created: Option<String>,
-    /// A node has begun to format the blank image, and no Pod has had it since.
-    pub is_formatting: bool,
+    /// The client that has begun to format the blank image. It counts only while that is among the writers.
+    pub formatter: Option<String>,
     /// By the client's address.
     pub writers: BTreeMap<String, Writer>,
 }
@@ -55,7 +55,7 @@ impl Metadata {
             } else if key == CREATED {
                 metadata.created = Some(value.clone());
             } else if key == FORMATTING {
-                metadata.is_formatting = value == id;
+                metadata.formatter = Some(value.clone());
             } else if let Some(address) = key.strip_prefix(&prefix) {
                 metadata.writers.insert(address.to_owned(), serde_json::from_str(value).map_err(corrupt)?);
             }

@@ -18,7 +18,7 @@ use barque_api::k8s_openapi::api::storage::v1::{
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_api::uniqueness::Access;
 use barque_api::volume_move::{Move, Phase};
-use barque_api::volume_properties::{Client, NodeStorage, Properties, data_path, is_declared_shared};
+use barque_api::volume_properties::{Backing, Client, NodeStorage, Properties, data_path, is_declared_shared};
 use barque_api::volume_restore::{self, Restore};
 use barque_runtime::ObjectName;
 
@@ -475,21 +475,24 @@ impl Storage {
     pub(crate) fn required(&self, pod: &PodInfo) -> Required {
         let inline = pod.shape.disks.iter().filter_map(|disk| Demand::from_id(&disk.id));
         let claimed = pod.shape.claims.iter().filter_map(|it| self.demand(self.claim_of(pod, &it.name)?));
-        let (mut required, mut paths) = (Required::default(), Vec::<String>::new());
+        let (mut required, mut paths) = (Required::default(), Vec::<(String, bool)>::new());
         for demand in inline.chain(claimed) {
             match demand {
                 Demand::Client(client) => required.clients.push(client),
                 Demand::Driver(driver) => required.drivers.push(driver),
-                Demand::Data(path) => paths.push(path),
+                Demand::Data(path) => paths.push((path, true)),
                 Demand::Claim { name, shared } => {
                     let path = self.claim_of(pod, &name).and_then(|claim| self.volume_of(claim)?.data.clone());
-                    paths.extend(path.filter(|path| !is_declared_shared(&shared, path)));
+                    paths.extend(path.filter(|path| !is_declared_shared(&shared, path)).map(|path| (path, false)));
                 }
             }
         }
-        for path in paths {
+        for (path, is_inline) in paths {
             let backings = self.reports.backings(&path, |node, labels| self.may_use(pod, node, labels));
-            required.data.push((path, backings));
+            // Replicas may each keep their own data in a path of their template.
+            if !is_inline || backings != [Backing::OwnDisk] {
+                required.data.push((path, backings));
+            }
         }
         required
     }

@@ -49,9 +49,10 @@ impl Stage {
             }
             if !mounter.check_file_system(device, &disk.fs_type, write).await? {
                 if !is_marked {
-                    mark_if_blank(access, mapping).await?;
-                    is_marked = true;
+                    blank::check_extents(device, access.image.extents().await?).await?;
                 }
+                access.image.set_formatting(&mapping.address).await?;
+                is_marked = true;
                 tracing::info!(image = access.image.spec(), fs_type = disk.fs_type, "formatting a blank RBD image");
                 mounter.format(device, &disk.fs_type).await?;
             }
@@ -81,17 +82,6 @@ impl Stage {
         self.devices.mounter.unmount(&self.path, 1).await?;
         self.devices.unmap().await
     }
-}
-
-async fn mark_if_blank(access: &Access, mapping: &Mapping) -> Result<(), Failure> {
-    blank::check_extents(&mapping.device, access.image.extents().await?).await?;
-    access.image.set_formatting(&access.info.id).await?;
-    // A node that was frozen since the check has just marked its successor's data.
-    let verified = access.verify(&mapping.address).await;
-    if verified.is_err() {
-        access.image.clear_formatting().await?;
-    }
-    verified.map(drop)
 }
 
 /// `mkfs.xfs` writes its signature first. The others write theirs last.

@@ -130,8 +130,7 @@ impl Task {
             let map = async {
                 devices.map(&access.image, monitors).await.inspect(|mapping| self.remember_writer(access, mapping))
             };
-            let (mapping, metadata) = access.acquire(self.confirm(volume), map).await?;
-            (mapping, metadata.is_formatting)
+            access.acquire(self.confirm(volume), map).await?
         };
         stage.mount(access, &mapping, is_marked, !volume.read_only, &volume.mount_options).await
     }

@@ -29,11 +29,12 @@ impl Access {
     }
 
     /// Makes a new client the image's writer. `confirm` asks the masters. After an error the caller must unmap.
+    /// Also returns whether the displaced writer was still formatting the image.
     pub async fn acquire(
         &self,
         confirm: impl Future<Output = Result<(), Error>>,
         map: impl Future<Output = Result<Mapping, Failure>>,
-    ) -> Result<(Mapping, Metadata), Failure> {
+    ) -> Result<(Mapping, bool), Failure> {
         let (image, id) = (&self.image, self.info.id.as_str());
         // Step 1. The records come first: a writer that arrived in between would seem to have lost its watch.
         let metadata = self.metadata().await?;
@@ -64,8 +65,10 @@ impl Access {
         // Steps 3 and 4.
         let mapping = map.await?;
         image.add_writer(id, &mapping.address, &self.writer).await?;
-        let metadata = self.verify(&mapping.address).await?;
-        Ok((mapping, metadata))
+        let formatter = self.verify(&mapping.address).await?.formatter;
+        // A node that wakes up after it was displaced can still set its mark, on its successor's data.
+        let was_formatting = formatter == metadata.formatter && formatter.is_some_and(|it| displaced == [it]);
+        Ok((mapping, was_formatting))
     }
 
     /// Step 4: succeeds if the client is recorded, and no rival is.

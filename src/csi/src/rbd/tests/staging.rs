@@ -74,15 +74,15 @@ async fn only_a_blank_image_or_an_unfinished_mkfs_is_formatted() {
         let mapping = Mapping { device: root.path().join("device"), address: "192.0.2.1:0/1".to_owned() };
         fs::write(&mapping.device, content.repeat(8192)).unwrap();
         access.image.add_writer("1f", &mapping.address, &access.writer).await.unwrap();
-        // A copy of an image has the original's mark.
-        access.image.set_formatting(if is_marked { "1f" } else { "2e" }).await.unwrap();
-        assert_eq!(access.metadata().await.unwrap().is_formatting, is_marked);
+        if is_marked {
+            access.image.set_formatting("192.0.2.2:0/1").await.unwrap();
+        }
 
         let programs = Arc::new(Programs { has_signature, ..Programs::default() });
         let result = stage(root.path(), &programs, block).mount(&access, &mapping, is_marked, true, &[]).await;
         assert_eq!(programs.commands.lock().join(" "), expected);
         assert_eq!(result.is_ok(), expected.ends_with("mount"));
-        assert!(!access.metadata().await.unwrap().is_formatting);
+        assert_eq!(access.metadata().await.unwrap().formatter, None);
     }
 }
 

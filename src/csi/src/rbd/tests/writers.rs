@@ -148,3 +148,14 @@ async fn nothing_changes_without_confirmation_and_ownership() {
     acquire(&restored(true), NEW).await.unwrap();
     assert!(matches!(acquire(&original, OLD).await, Err(Failure::NotOwned(_))));
 }
+
+#[tokio::test]
+async fn only_the_last_writers_mark_allows_formatting_again() {
+    for (formatter, expected) in [(OLD, true), ("192.0.2.9:0/9", false)] {
+        let ceph = Ceph::new(State::default());
+        let (first, second) = (ceph.access("a", Some("pv")), ceph.access("b", Some("pv")));
+        acquire(&first, OLD).await.unwrap();
+        first.image.set_formatting(formatter).await.unwrap();
+        assert_eq!(second.acquire(ready(Ok(())), map(NEW)).await.unwrap().1, expected);
+    }
+}
