@@ -70,6 +70,8 @@ export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCK
 export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(filter dev,$(PROFILE)),1,0)
 DOCKER_CURRENT := $(BARQUE_CLIENTS)/docker-current
 MACHINES := $(HOME)/.cache/barque/machines
+CEPH := $(HOME)/.cache/barque/ceph
+CEPH_PACKAGES := ceph-common ceph-mds ceph-mgr ceph-mon ceph-osd jq
 DRILL := $(HOME)/.cache/barque/drill
 PROCESS_FAULTS := kill-leader,kill-follower,pause-leader,pause-follower,slow-leader,slow-follower,stop-leader,transfer
 DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,pause-zone,cut-leader,cut-follower,cut-zone,slow-leader,slow-follower,slow-zone,stop-leader,transfer
@@ -77,7 +79,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -226,10 +228,21 @@ test-docker-current: ## Run the node, network, fencing and agent tests on Debian
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
 
 test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
-	@$(call need,e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 tcpdump xz-utils)
+	@$(call need,$(CEPH_PACKAGES) e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 tcpdump xz-utils)
 	$(SUDO) sh tests/tools/postgresql-image.sh
 	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" $(ARGS)
+
+test-ceph: clients ## Test volumes and failovers against a real Ceph on three hosts, as root (BARQUE_BIN=file; ARGS="--keep --steps grow")
+	@$(call need,$(CEPH_PACKAGES) ceph-fuse e2fsprogs glusterfs-server mmdebstrap postgresql-client procps rbd-fuse xfsprogs)
+	$(if $(BARQUE_BIN),,$(call compile,--bin barque))
+	$(SUDO) sh tests/tools/postgresql-image.sh
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/ceph_hosts.py $(CEPH) $(or $(BARQUE_BIN),$(BARQUE)) $(ARGS)
+ifndef ARGS
+	$(call compile,--bin barque-jepsen)
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) BARQUE_BIN=$(or $(BARQUE_BIN),$(BARQUE)) PATH="$(CURDIR)/tests/tools/ceph/bin:$$PATH:/usr/sbin" \
+	  $(OUT)/barque-jepsen fencing --ceph
+endif
 
 lint: lint-text clippy ## Check formatting and the links of the manual, and lint Rust, Python and shell
 

@@ -12,6 +12,9 @@ from lab import KVM, TIMEOUT_SECONDS, Failure, Machine, eventually, expect, expe
 Json = dict[str, Any]
 
 IMAGE = "busybox:test"
+IMPORT_IMAGE = f"""root=$(mktemp -d); chmod 755 $root; mkdir $root/bin $root/etc; mkdir -m 1777 $root/tmp
+    cp /bin/busybox $root/bin; chroot $root /bin/busybox --install -s /bin
+    tar -C $root -c . | docker import --change 'ENV PATH=/bin' - {IMAGE}; rm -r $root"""
 # The ingress controller's image is in no reachable registry.
 INSTALL = f"barque install --disable ingress --wait-seconds {TIMEOUT_SECONDS}"
 # Emulated machines that share a CPU pause for seconds.
@@ -102,9 +105,7 @@ class Cluster:
 
 def prepare(machine: Machine, agent_options: dict[str, object]) -> None:
     """Gives a new machine the test image, and options for the services that it will get."""
-    machine.run(f"""root=$(mktemp -d); chmod 755 $root; mkdir $root/bin $root/etc; mkdir -m 1777 $root/tmp
-        cp /bin/busybox $root/bin; chroot $root /bin/busybox --install -s /bin
-        tar -C $root -c . | docker import --change 'ENV PATH=/bin' - {IMAGE}""")
+    machine.run(IMPORT_IMAGE)
     for unit, options in {"barque": {} if KVM else EMULATED_TIMINGS, "barque-agent": agent_options}.items():
         if options:
             line = ",".join(f"{option}={value}" for option, value in options.items())

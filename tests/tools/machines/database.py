@@ -29,7 +29,8 @@ class Database:
     def __init__(self, cluster: Cluster, manifest: str, name: str, timeout: int) -> None:
         """`name` is that of the StatefulSet and the Service. `timeout` is in seconds, for a connection or an insert."""
         self.cluster, self.name, self.timeout = cluster, name, timeout
-        listed = cluster.kubectl("create", "--dry-run=client", "--output=json", f"--filename={MANIFESTS / manifest}")
+        option = "--kustomize" if (MANIFESTS / manifest).is_dir() else "--filename"
+        listed = cluster.kubectl("create", "--dry-run=client", "--output=json", f"{option}={MANIFESTS / manifest}")
         self.objects: list[Json] = json.loads("[" + listed.replace("\n}\n{", "\n},\n{") + "]")
         service = self.spec("Service")
         service["type"], service["ports"][0]["nodePort"] = "NodePort", NODE_PORT

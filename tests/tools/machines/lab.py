@@ -14,6 +14,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
@@ -71,6 +72,30 @@ def eventually(attempt: Callable[[], T], timeout: float = TIMEOUT_SECONDS) -> T:
             if time.monotonic() > deadline:
                 raise Failure(f"after {timeout} s: {failure}") from failure
         time.sleep(POLL_SECONDS)
+
+
+def run_step(scenario: str, step: Callable[[T], None], subject: T) -> bool:
+    """Prints and returns whether it passed."""
+    start, problem = time.monotonic(), ""
+    try:
+        step(subject)
+    except Failure as failure:
+        problem = f": {failure}"
+    except (LookupError, ValueError):
+        # A response had another shape than the step expects.
+        problem = f": {traceback.format_exc()}"
+    seconds = time.monotonic() - start
+    print(f"{'FAIL' if problem else 'PASS'} [{seconds:4.0f} s] {scenario} {step.__name__}{problem}", flush=True)
+    return not problem
+
+
+def live_pid(file: pathlib.Path, argument: pathlib.Path) -> int | None:
+    """The PID in a file, if that process runs and has `argument` in its command line."""
+    try:
+        pid = int(file.read_text())
+        return pid if bytes(argument) in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() else None
+    except (OSError, ValueError):
+        return None
 
 
 def in_parallel(work: Callable[[T], U], items: Iterable[T]) -> list[U]:
@@ -235,11 +260,7 @@ class Machine:
         return self.run("systemctl --quiet --wait is-system-running || true; cat /proc/sys/kernel/random/boot_id")
 
     def pid(self) -> int | None:
-        try:
-            pid = int((self.home / "pid").read_text())
-            return pid if bytes(self.home / "disk") in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() else None
-        except (OSError, ValueError):
-            return None
+        return live_pid(self.home / "pid", self.home / "disk")
 
     def disconnect(self) -> None:
         subprocess.run(

@@ -6,10 +6,10 @@ import pathlib
 import signal
 import sys
 import time
-import traceback
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import ceph_kernel
 import encryption
 import hugepages
 import iscsi
@@ -23,7 +23,7 @@ import three_machines
 import watchdog
 from cluster import Cluster
 
-# It gets a Cluster or, in the scenario `storage`, a Storage.
+# It gets its scenario's kind of Cluster.
 Step = Callable[[Any], None]
 
 STORAGE_CHECKS: list[Step] = [
@@ -41,13 +41,14 @@ SCENARIOS: dict[str, tuple[list[int], int, Sequence[Step], Sequence[Step]]] = {
     "cluster": ([1, 2, 3], 1, three_machines.SET_UP, three_machines.CHECKS),
     "node": ([4], 2, one_node.SET_UP, one_node.CHECKS),
     "storage": ([5, 6, 7], 1, [*storage.SET_UP, *storage.ON_REQUEST], STORAGE_CHECKS),
+    "ceph": ([8, 9], 1, [*ceph_kernel.SET_UP, *storage.ON_REQUEST], ceph_kernel.CHECKS),
 }
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=pathlib.Path, help="holds image/, and gets the machines' disks and logs")
-    parser.add_argument("dist", type=pathlib.Path, help="the packages and their SHA256SUMS; for `storage`, or a binary")
+    parser.add_argument("dist", type=pathlib.Path, help="the packages; for `storage` and `ceph`, or a binary")
     parser.add_argument("--scenario", choices=SCENARIOS, help="run only this one")
     parser.add_argument("--keep", action="store_true", help="leave the machines running")
     parser.add_argument("--steps", nargs="+", metavar="STEP", help="run only these, on machines that were kept")
@@ -63,7 +64,7 @@ def parse_arguments() -> argparse.Namespace:
         if not set(arguments.steps) <= set(names):
             parser.error(f"the steps of {arguments.scenario} are: {' '.join(names)}")
     if not (arguments.dist / "SHA256SUMS").is_file() and not (
-        arguments.scenario == "storage" and arguments.dist.is_file()
+        arguments.scenario in ("storage", "ceph") and arguments.dist.is_file()
     ):
         parser.error(f"{arguments.dist} has no SHA256SUMS: run `make dist`")
     return arguments
@@ -78,6 +79,8 @@ def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
     cluster = Cluster(machines, arguments.dist, kubeconfig)
     if name == "storage":
         cluster = storage.Storage(machines[:2], arguments.dist, kubeconfig, machines[2], arguments.rounds)
+    elif name == "ceph":
+        cluster = ceph_kernel.CephNodes(machines, arguments.dist, kubeconfig)
     steps = [
         step
         for step in [*set_up, *checks]
@@ -86,18 +89,8 @@ def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
     passed = [False] * len(steps)
     try:
         for index, step in enumerate(steps):
-            start, problem = time.monotonic(), ""
-            try:
-                step(cluster)
-                passed[index] = True
-            except lab.Failure as failure:
-                problem = f": {failure}"
-            except (LookupError, ValueError):
-                # A response had another shape than the step expects.
-                problem = f": {traceback.format_exc()}"
-            seconds = time.monotonic() - start
-            print(f"{'FAIL' if problem else 'PASS'} [{seconds:4.0f} s] {name} {step.__name__}{problem}", flush=True)
-            if problem and step in set_up:
+            passed[index] = lab.run_step(name, step, cluster)
+            if not passed[index] and step in set_up:
                 break
     finally:
         for machine in machines:
@@ -106,8 +99,10 @@ def run_scenario(name: str, arguments: argparse.Namespace) -> list[bool]:
                     machine.save_journal()
             if not arguments.keep:
                 machine.destroy()
-        if isinstance(cluster, storage.Storage) and not arguments.keep:
+        if isinstance(cluster, storage.TwoNodes) and not arguments.keep:
             cluster.stop_master()
+            if isinstance(cluster, ceph_kernel.CephNodes):
+                cluster.remove_ceph()
     return passed
 
 

@@ -44,10 +44,13 @@ class Hosts(Cluster):
         (host,) = [member["host"] for member in self.members() if member["name"] == node]
         self.barque("dev", f"power-{state}", host)
 
-    def restart(self, member: Json) -> None:
-        """Stops a master or an agent as systemd does, and starts it again."""
+    def stop(self, member: Json) -> None:
+        """Stops a master or an agent as systemd does."""
         os.kill(member["pid"], signal.SIGTERM)
         eventually(lambda: expect(f"{member['name']} runs", pathlib.Path(f"/proc/{member['pid']}").exists(), False))
+
+    def restart(self, member: Json) -> None:
+        self.stop(member)
         eventually(lambda: self.barque("dev", "restart", member["name"]))
         self.wait_healthy()
 
@@ -77,6 +80,11 @@ def fenced(hosts: Hosts, rounds: int) -> None:
     database = Database(hosts, "fenced.yaml", "postgresql", CLIENT_TIMEOUT_SECONDS)
     database.create(hosts.address())
     rolling_restart(hosts, database)
+    power_cuts(hosts, database, rounds)
+
+
+def power_cuts(hosts: Hosts, database: Database, rounds: int) -> None:
+    """Times the failovers of a fenced database, and deletes it."""
     seconds = []
     for _ in range(rounds):
         node = hosts.get("pod", "postgresql-0")["spec"]["nodeName"]

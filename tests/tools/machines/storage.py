@@ -19,7 +19,7 @@ import tarfile
 from collections.abc import Iterator
 
 from cluster import Cluster, Json, prepare
-from lab import GATEWAY, KVM, TIMEOUT_SECONDS, Failure, Machine, eventually, expect, in_parallel, run
+from lab import GATEWAY, KVM, TIMEOUT_SECONDS, Failure, Machine, eventually, expect, in_parallel, live_pid, run
 
 # The directory on the server behind the StorageClass `nfs`.
 EXPORT = "/srv/nfs"
@@ -28,14 +28,14 @@ AGENT_ENVIRONMENT = "/etc/barque-agent/environment"
 MASTER_OPTIONS: dict[str, object] = {} if KVM else {"timings.nodeGraceMs": 30000}
 
 
-@dataclasses.dataclass
-class Storage(Cluster):
-    """`machines` are the two nodes. Each has `cluster.IMAGE`, and the tools of NFS, iSCSI, ext4, XFS and quotas."""
+class TwoNodes(Cluster):
+    """Two machines as nodes, and a master outside them."""
 
-    # Runs nfs-server, which exports EXPORT. tgt is installed, but not started.
-    server: Machine
-    # How often a step that measures repeats its fault.
-    rounds: int
+    def all_machines(self) -> list[Machine]:
+        return self.machines
+
+    def master_options(self) -> dict[str, object]:
+        return MASTER_OPTIONS
 
     @property
     def home(self) -> pathlib.Path:
@@ -94,7 +94,7 @@ class Storage(Cluster):
     def start_master(self, options: dict[str, object] | None = None) -> None:
         """Starts or restarts it, with these options besides the scenario's. It outlives this program."""
         self.stop_master()
-        settings = MASTER_OPTIONS | {"volumes.nfs": f"{self.server.address}:{EXPORT}"} | (options or {})
+        settings = self.master_options() | (options or {})
         command = [str(self.home / "barque"), "server", f"--config={self.home / 'etc/server.yaml'}"]
         command += [f"--set={option}={value}" for option, value in settings.items()]
         with (self.home / "master.log").open("ab") as log:
@@ -115,11 +115,7 @@ class Storage(Cluster):
             eventually(lambda: expect("the master's process", self.master_pid(), None))
 
     def master_pid(self) -> int | None:
-        try:
-            pid = int((self.home / "pid").read_text())
-            return pid if bytes(self.home / "barque") in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes() else None
-        except (OSError, ValueError):
-            return None
+        return live_pid(self.home / "pid", self.home / "barque")
 
     def unpack_binary(self) -> None:
         """`dist` is a binary, or a directory with the release tarball."""
@@ -141,11 +137,31 @@ class Storage(Cluster):
         node.feed(self.home / "barque", f"cat >{path}.new; chmod 755 {path}.new; mv {path}.new {path}; sync")
 
 
-def boot(storage: Storage) -> None:
+@dataclasses.dataclass
+class Storage(TwoNodes):
+    """`machines` are the two nodes. Each has `cluster.IMAGE`, and the tools of NFS, iSCSI, ext4, XFS and quotas."""
+
+    # Runs nfs-server, which exports EXPORT. tgt is installed, but not started.
+    server: Machine
+    # How often a step that measures repeats its fault.
+    rounds: int
+
+    def all_machines(self) -> list[Machine]:
+        return [*self.machines, self.server]
+
+    def master_options(self) -> dict[str, object]:
+        return MASTER_OPTIONS | {"volumes.nfs": f"{self.server.address}:{EXPORT}"}
+
+
+def boot(storage: TwoNodes) -> None:
     storage.stop_master()
-    in_parallel(Machine.create, [*storage.machines, storage.server])
+    in_parallel(Machine.create, storage.all_machines())
     in_parallel(lambda machine: prepare(machine, {}), storage.machines)
-    server = storage.server
+    if isinstance(storage, Storage):
+        export(storage.server)
+
+
+def export(server: Machine) -> None:
     server.write("/etc/exports", f"{EXPORT} {GATEWAY}/24(rw,sync,no_root_squash,no_subtree_check)\n")
     # As in docs/applications/postgresql.md. The files that a dead client had open are blocked until its lease ends.
     server.write("/etc/nfs.conf.d/tests.conf", "[nfsd]\nlease-time=20\ngrace-time=20\n")
@@ -153,7 +169,7 @@ def boot(storage: Storage) -> None:
         mkdir -p {EXPORT}; systemctl enable --now nfs-server; sync""")
 
 
-def install(storage: Storage) -> None:
+def install(storage: TwoNodes) -> None:
     storage.stop_master()
     shutil.rmtree(storage.home, ignore_errors=True)
     storage.home.mkdir()
@@ -173,7 +189,7 @@ def install(storage: Storage) -> None:
     storage.wait_nodes()
 
 
-def replace_binary(storage: Storage) -> None:
+def replace_binary(storage: TwoNodes) -> None:
     """Gives kept machines a new build, and starts whatever a failed step left off."""
     storage.stop_master()
     storage.unpack_binary()
@@ -182,11 +198,11 @@ def replace_binary(storage: Storage) -> None:
     def replace(machine: Machine) -> None:
         if not machine.pid():
             machine.power_on()
-        if machine is not storage.server:
+        if machine in storage.machines:
             storage.copy_binary(machine)
             storage.configure_agent(machine, {})
 
-    in_parallel(replace, [*storage.machines, storage.server])
+    in_parallel(replace, storage.all_machines())
     storage.wait_nodes()
 
 
