@@ -1,6 +1,7 @@
 //! `barque-jepsen fencing`: one writer with a StatefulSet identity appends to a shared volume
 //! while its host fails, on test hosts with Docker and an emulated watchdog.
 
+mod ceph;
 mod check;
 mod summary;
 mod workload;
@@ -16,6 +17,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
+use self::ceph::Ceph;
 use self::summary::{Round, Summary};
 use self::workload::{WRITER, Workload};
 use crate::failure::Harness;
@@ -27,6 +29,8 @@ use crate::writers::{HOSTS, WriterCluster};
 
 /// The planted bugs that only this kind of run can catch.
 pub const BUGS: [Bug; 2] = [Bug::FenceTooEarly, Bug::LeaseNeverEnds];
+/// The default faults with Ceph. Under each, the old client cannot unmap, and so must be blocklisted.
+const CEPH_FAULTS: [Scenario; 3] = [Scenario::PowerOff, Scenario::Partition, Scenario::Frozen];
 const SHORT_LEASE: Duration = Duration::from_secs(8);
 /// Long enough for a replacement to start before it ends, if the leader does not wait.
 const LONG_LEASE: Duration = Duration::from_secs(40);
@@ -40,9 +44,12 @@ pub struct Options {
     /// Chooses the order of faults, the leader's host and when hosts reboot; a random one is printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Faults to inject (default: all but `busy`; with --bug, `partition`).
+    /// Faults to inject (default: all but `busy` and `frozen`; with --bug, `partition`).
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Scenario>,
+    /// Put the writer's file on Ceph RBD. The default faults are then `power-off`, `partition` and `frozen`.
+    #[arg(long, conflicts_with = "bug")]
+    ceph: bool,
     /// Rounds of each fault.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
@@ -75,6 +82,7 @@ pub struct Plan {
     rounds: u16,
     lease: Duration,
     bug: Option<Bug>,
+    ceph: bool,
     busy: Duration,
     recovery: Duration,
 }
@@ -88,6 +96,7 @@ impl Plan {
             rounds: 1,
             lease: if bug == Bug::FenceTooEarly { LONG_LEASE } else { SHORT_LEASE },
             bug: planted.then_some(bug),
+            ceph: false,
             busy: Duration::ZERO,
             recovery: DEADLINE,
         }
@@ -96,13 +105,15 @@ impl Plan {
     fn from_options(options: &Options) -> Self {
         let seed = options.seed.unwrap_or_else(rand::random);
         let exposing = options.bug.map(|bug| Self::exposing(bug, true, seed));
-        let (faults, lease) = exposing.map_or((Scenario::defaults(), SHORT_LEASE), |plan| (plan.faults, plan.lease));
+        let defaults = if options.ceph { CEPH_FAULTS.to_vec() } else { Scenario::defaults() };
+        let (faults, lease) = exposing.map_or((defaults, SHORT_LEASE), |plan| (plan.faults, plan.lease));
         Self {
             seed,
             faults: if options.faults.is_empty() { faults } else { options.faults.clone() },
             rounds: options.rounds,
             lease: options.lease_seconds.map_or(lease, Duration::from_secs),
             bug: options.bug,
+            ceph: options.ceph,
             busy: Duration::from_secs(options.busy_seconds),
             recovery: Duration::from_secs(options.recovery),
         }
@@ -131,8 +142,9 @@ pub async fn recorded(plan: &Plan, all: &Path) -> Harness<Summary> {
     let store = crate::report::directory(all, plan.seed)?;
     println!("seed {}; {}", plan.seed, store.display());
     let cluster = without_panic(WriterCluster::launch(plan.lease, plan.bug, &[WRITER])).await?;
-    let workload = Workload { cluster: &cluster, needs_watchdog: plan.bug.is_none() };
-    workload.create().await?;
+    let ceph = plan.ceph.then_some(Ceph(&cluster));
+    let workload = Workload { cluster: &cluster, needs_watchdog: plan.bug.is_none(), ceph };
+    without_panic(workload.create()).await?;
     let mut summary = Summary::new(plan.seed, plan.lease);
     let outcome = without_panic(rounds(plan, &workload, &mut summary)).await;
     summary.broken = outcome.err().map(|error| error.to_string());
@@ -155,6 +167,7 @@ async fn rounds(plan: &Plan, workload: &Workload<'_>, summary: &mut Summary) -> 
             break;
         }
     }
+    summary.violations.extend(workload.check_image().await?);
     Ok(())
 }
 
@@ -176,6 +189,10 @@ async fn round(
     let before = workload.settle(DEADLINE).await?.map_err(unfit)?;
 
     let (survivor, reboots) = (HOSTS[random.random_range(0..HOSTS.len())], random.random_bool(0.5));
+    let client = match workload.ceph {
+        Some(ceph) if CEPH_FAULTS.contains(&fault) => Some((ceph, ceph.client().await?)),
+        _ => None,
+    };
     let hit = cluster.now();
     let nemesis = Nemesis { cluster, fault, host: &before.writer.node, leader: &leader, survivor, reboots };
     let is_replaced = || cluster.acknowledgements(WRITER).newest().is_some_and(|(writer, _)| writer != before.writer);
@@ -186,6 +203,9 @@ async fn round(
         after = workload.settle(plan.recovery).await?;
     }
     summary.violations.extend(check::check(fault, &before, replaced, &after));
+    if replaced && let Some((ceph, client)) = client {
+        summary.violations.extend(ceph.check_blocklisted(&client).await?);
+    }
 
     let host = before.writer.node.clone();
     let resets = cluster.hosts.bed().watchdog(&host)?.resets;

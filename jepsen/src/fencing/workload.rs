@@ -9,9 +9,10 @@ use barque_tests::wait::DEADLINE;
 use barque_tests::wait_for;
 use serde_json::{Value, json};
 
+use super::ceph::{CLAIM, Ceph};
 use super::check::{HostState, State};
 use crate::failure::Harness;
-use crate::writers::{HOSTS, WriterCluster, writer_container};
+use crate::writers::{HOSTS, WriterCluster, log_file, writer_container};
 
 /// The name of the writer's files.
 pub const WRITER: &str = "appends";
@@ -25,13 +26,20 @@ pub struct Workload<'a> {
     pub cluster: &'a WriterCluster,
     /// An agent with a planted bug may never start its watchdog.
     pub needs_watchdog: bool,
+    /// Holds the writer's file. Its acknowledgements are in the shared directory in any case.
+    pub ceph: Option<Ceph<'a>>,
 }
 
 impl Workload<'_> {
     /// Creates the Pods, without waiting for them.
     pub async fn create(&self) -> Harness<()> {
+        if let Some(ceph) = self.ceph {
+            ceph.install().await?;
+        }
         self.cluster.create_claim("default", "data", "ReadWriteOnce").await?;
-        self.cluster.create("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set()).await?;
+        self.cluster
+            .create("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set(self.ceph.is_some()))
+            .await?;
         for host in HOSTS {
             self.cluster.create(PODS, &bystander(host)).await?;
         }
@@ -49,9 +57,19 @@ impl Workload<'_> {
         self.cluster.create(PODS, &pod).await
     }
 
-    /// Checks the file against all acknowledgements so far.
+    /// Checks the file against all acknowledgements so far. A file on Ceph is left to [`Self::check_image`].
     pub fn check_appends(&self) -> Vec<Violation> {
+        if self.ceph.is_some() {
+            return self.cluster.acknowledgements(WRITER).check_order();
+        }
         self.cluster.check_appends(WRITER, Acknowledgements::check)
+    }
+
+    /// With Ceph, stops the writer and checks its image.
+    pub async fn check_image(&self) -> Harness<Vec<Violation>> {
+        let Some(ceph) = self.ceph else { return Ok(Vec::new()) };
+        let corrupt = ceph.finish(&log_file(WRITER)).await?;
+        Ok(corrupt.into_iter().chain(self.cluster.check_appends(WRITER, Acknowledgements::check)).collect())
     }
 
     /// Starts whatever is down and waits for a healthy cluster. The inner error says why there was none in time.
@@ -64,11 +82,17 @@ impl Workload<'_> {
         let mut hosts = Vec::new();
         for name in HOSTS {
             self.cluster.check_ready(name).await?;
+            if let Some(ceph) = self.ceph {
+                ceph.start(name).await;
+            }
             let bystander = self.cluster.hosts.sh(name, BYSTANDER).await.stdout;
             if bystander.is_empty() {
                 return Err(format!("the bystander on {name} does not run"));
             }
             hosts.push(HostState { name, bystander, resets: watchdog(name)?.resets });
+        }
+        if let Some(ceph) = self.ceph {
+            ceph.check_clean().await?;
         }
         let pod = self.cluster.get(HOSTS[0], "/api/v1/namespaces/default/pods/writer-0").await?;
         let newest = self.cluster.acknowledgements(WRITER).newest();
@@ -84,14 +108,18 @@ impl Workload<'_> {
     }
 }
 
-fn stateful_set() -> Value {
+fn stateful_set(on_ceph: bool) -> Value {
+    let volume = |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+    let (mut container, mut volumes) = (writer_container(WRITER, appends::SCRIPT), vec![volume("data")]);
+    if on_ceph {
+        container = writer_container(WRITER, &format!("LOG=/disk/{}\n{}", log_file(WRITER), appends::SCRIPT));
+        container["volumeMounts"] = json!([container["volumeMounts"][0], {"name": CLAIM, "mountPath": "/disk"}]);
+        volumes.push(volume(CLAIM));
+    }
     let labels = json!({"app": "writer"});
     let template = json!({
-        "metadata": {"labels": labels, "annotations": {"barque.dev/failover": "fence"}},
-        "spec": {
-            "containers": [writer_container(WRITER, appends::SCRIPT)],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
-        },
+        "metadata": {"labels": labels, "annotations": {"barque.dev/failover": "fence", "barque.dev/shared-paths": "/"}},
+        "spec": {"containers": [container], "volumes": volumes},
     });
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "writer"}, "spec": {
         "replicas": 1, "serviceName": "writer", "selector": {"matchLabels": labels}, "template": template,

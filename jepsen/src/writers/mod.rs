@@ -1,6 +1,7 @@
 //! The cluster of a run on test hosts: three hosts, each with a master, an agent, Docker and an
 //! emulated watchdog, and a directory that all of them share. Writers append to files there.
 
+mod freeze;
 pub mod nemesis;
 pub mod run;
 pub mod scenario;
@@ -53,7 +54,8 @@ fn nanoseconds_since(start: Instant) -> u64 {
     start.elapsed().as_nanos() as u64
 }
 
-fn log_file(writer: &str) -> String {
+/// The name of the file to which a writer appends.
+pub fn log_file(writer: &str) -> String {
     format!("{writer}.log")
 }
 

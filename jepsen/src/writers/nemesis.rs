@@ -9,7 +9,7 @@ use barque_tests::hosts::Daemon;
 use tokio::time::{Instant, sleep};
 
 use super::scenario::Scenario;
-use super::{HOSTS, POLL, STOP_TIME, WriterCluster};
+use super::{HOSTS, POLL, STOP_TIME, WriterCluster, freeze};
 use crate::failure::Harness;
 
 /// The period of lease renewals, and so the uncertainty of when a lease ends.
@@ -38,6 +38,9 @@ pub struct Nemesis<'a> {
 impl Nemesis<'_> {
     /// Holds the faults until `is_replaced` or for `limit`, heals them, and returns whether the former came first.
     pub async fn run(&self, limit: Duration, is_replaced: impl Fn() -> bool) -> Harness<bool> {
+        if self.fault == Scenario::Frozen {
+            return freeze::during(&self.cluster.hosts, self.host, self.hold(limit, is_replaced)).await;
+        }
         let injected = self.inject().await?;
         let replaced = self.hold(limit, is_replaced).await?;
         for fault in injected.into_iter().rev() {
@@ -62,7 +65,11 @@ impl Nemesis<'_> {
             Scenario::HolderKilled => &[Fault::Kill(Watchdog)],
             Scenario::HolderHung => &[Fault::Hang(Watchdog)],
             Scenario::Busy => &[Fault::CpuLoad],
-            Scenario::AgentCrash | Scenario::AgentRestart | Scenario::LeaderChange | Scenario::QuorumLoss => &[],
+            Scenario::AgentCrash
+            | Scenario::AgentRestart
+            | Scenario::LeaderChange
+            | Scenario::QuorumLoss
+            | Scenario::Frozen => &[],
         };
         let mut injected = Vec::new();
         for fault in at_once {

@@ -47,6 +47,8 @@ pub enum Scenario {
     QuorumLoss,
     /// All processors are busy for --busy-seconds. Not among the default faults.
     Busy,
+    /// The host freezes with its watchdog, and wakes after the failover. Without --ceph, there are two writers then.
+    Frozen,
 }
 
 /// What a fault means for a fenced writer.
@@ -63,7 +65,7 @@ pub enum Expected {
 impl Scenario {
     /// The faults of a run that names none.
     pub fn defaults() -> Vec<Self> {
-        Self::value_variants().iter().copied().filter(|fault| *fault != Self::Busy).collect()
+        Self::value_variants().iter().copied().filter(|fault| !matches!(fault, Self::Busy | Self::Frozen)).collect()
     }
 
     /// Its name on the command line.
@@ -75,6 +77,7 @@ impl Scenario {
         match self {
             Self::AgentRestart | Self::LeaderChange | Self::Busy => Expected::Undisturbed,
             Self::PowerOff
+            | Self::Frozen
             | Self::Partition
             | Self::PartitionInbound
             | Self::PartitionOutbound

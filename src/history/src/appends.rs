@@ -119,12 +119,19 @@ pub struct Progress {
 pub struct Acknowledgements {
     writers: BTreeMap<Writer, Progress>,
     times: Vec<u64>,
+    /// How far each writer had come when its successor was first seen.
+    superseded: BTreeMap<Writer, u64>,
 }
 
 impl Acknowledgements {
     /// Notes the content of `$ACK`, unless it is old news or no record. Times must not decrease.
     pub fn observe(&mut self, at: u64, content: &str) {
         let Some((writer, sequence)) = parse(content) else { return };
+        if !self.writers.contains_key(&writer)
+            && let Some((previous, progress)) = self.newest()
+        {
+            self.superseded.insert(previous, progress.sequence);
+        }
         let progress = self.writers.entry(writer).or_insert(Progress { first: at, last: at, sequence: 0 });
         if sequence > progress.sequence {
             progress.last = at;
@@ -186,6 +193,14 @@ impl Acknowledgements {
     /// As [`Self::check`], but a replaced Pod may start again once its successor has stopped, as after a restore.
     pub fn check_overlap(&self, log: &str, between: Between) -> Vec<Violation> {
         [overlaps(log, between), self.losses(log)].concat()
+    }
+
+    /// Finds writers that went on after their successor's first acknowledgement, which a disk that both have
+    /// overwritten may not show. One record may be late: a writer can freeze between its sync and its acknowledgement.
+    pub fn check_order(&self) -> Vec<Violation> {
+        let late = self.superseded.iter().filter(|(writer, then)| self.writers[*writer].sequence > **then + 1);
+        late.map(|(writer, _)| Violation::new(TWO_WRITERS, format!("{writer} acknowledged after its successor")))
+            .collect()
     }
 
     fn losses(&self, log: &str) -> Vec<Violation> {
@@ -286,5 +301,15 @@ mod tests {
         let (writer, progress) = seen.newest().unwrap();
         assert_eq!((writer.pod.as_str(), progress), ("b", Progress { first: 5, last: 6, sequence: 2 }));
         assert_eq!(seen.count(), 5);
+    }
+
+    #[test]
+    fn only_the_record_in_flight_may_be_acknowledged_after_a_successor() {
+        let mut seen = Acknowledgements::default();
+        let records = [("a h1 x 7 .", 0), ("b h2 y 1 .", 0), ("a h1 x 8 .", 0), ("b h2 y 5 .", 0), ("a h1 x 9 .", 1)];
+        for ((record, violations), at) in records.into_iter().zip(0..) {
+            seen.observe(at, record);
+            assert_eq!(seen.check_order().len(), violations, "{record}");
+        }
     }
 }
