@@ -12,8 +12,8 @@ use super::empty;
 use super::stage::Stage;
 use super::writers::{Access, check_id};
 use crate::builtin::failure::Failure;
-use crate::builtin::system::blocking;
 use crate::builtin::fields::secret_reference;
+use crate::builtin::system::blocking;
 use crate::task::Task;
 use crate::{Error, Host as _, Request, Volume, api, paths};
 
