@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use barque_api::Object;
 use barque_api::quantity::Quantity;
 use barque_api::rbd::{self, Ownership, PROVISIONER, SECRET_NAME, SECRET_NAMESPACE};
+use barque_api::volume_restore::SOURCE_KIND;
 use barque_config::CephConfig;
 use barque_controllers::provisioning::{self, CLAIMS, Request, VOLUMES, delete_with, note, patched};
 use barque_runtime::{DeleteOptions, EventNote, EventType, Write};
@@ -39,6 +40,8 @@ pub enum Refusal {
     NoSetting,
     #[error("access mode ReadWriteMany is not supported: an image has one writer")]
     Shared,
+    #[error("a backup is restored only into a node-local claim; see docs/operate/move-to-ceph.md")]
+    Backup,
     #[error("{0}")]
     Unsupported(&'static str),
     #[error("unknown parameter {0:?}; expected pool or fsType")]
@@ -140,6 +143,9 @@ fn provision(request: &Request, config: Option<&CephConfig>, ownership: &Ownersh
     }
     if let Some(mode) = spec.volume_mode.take() {
         volume.set(&["spec", "volumeMode"], json!(mode));
+    }
+    if spec.data_source_ref.as_ref().is_some_and(|source| source.kind == SOURCE_KIND) {
+        return Err(Refusal::Backup);
     }
     if let Some(why) = provisioning::unsupported_claim(&spec) {
         return Err(Refusal::Unsupported(why));

@@ -77,6 +77,7 @@ async fn refused_claims_do_not_reach_ceph() {
         (json!({"accessModes": ["ReadWriteMany"]}), json!({}), "ReadWriteMany"),
         (json!({"selector": {"matchLabels": {"a": "b"}}}), json!({}), "selector"),
         (json!({"dataSource": {"kind": "Other", "name": "x"}}), json!({}), "data sources"),
+        (json!({"dataSourceRef": {"kind": "VolumeBackup", "name": "x"}}), json!({}), "move-to-ceph.md"),
         (json!({"resources": {"requests": {"storage": "1Pi"}}}), json!({}), "at most"),
         (json!({}), json!({"imageFeatures": "x"}), "unknown parameter"),
         (json!({}), json!({"fsType": "vfat"}), "fsType"),
