@@ -230,7 +230,12 @@ mod tests {
                 state.remove_node("a");
                 state.set_pod(PodInfo { node: None, ..PodInfo::of(&pod) });
                 let plan = barque_scheduler::plan(&state, &state.queue(), &Default::default());
-                assert_eq!(plan.binds.len(), usize::from(report.fails_over), "{source} {second}");
+                let may_be_another_replica = is_inline && why == "own disk";
+                assert_eq!(
+                    plan.binds.len(),
+                    usize::from(report.fails_over || may_be_another_replica),
+                    "{source} {second}"
+                );
             }
         }
     }
