@@ -252,14 +252,19 @@ impl PeerService {
         // after a while if Raft has seen the heartbeat and follows its sender.
         // Requests are handled in order: when the second is done, so is the
         // first. Rejections are never delayed and win.
-        let asked = raft.clone();
+        let follows = || async move {
+            let (sender, receiver) = tokio::sync::oneshot::channel();
+            let sent = raft.external_request(move |state| {
+                // The heartbeat may have its response already.
+                let _ = sender.send(*state.vote_ref() == vote);
+            });
+            sent.await.is_ok() && receiver.await == Ok(true)
+        };
         let seen = async {
+            // Nearly every heartbeat has its response by then, and needs no timer, which costs two system calls.
+            follows().await;
             tokio::time::sleep(HEARTBEAT_PATIENCE).await;
-            // The question outlives us: Raft reports it as an error when nobody
-            // listens to its answer any more.
-            let asked =
-                tokio::spawn(async move { asked.with_raft_state(move |state| *state.vote_ref() == vote).await });
-            matches!(asked.await, Ok(Ok(true)))
+            follows().await
         };
         let mut pending = std::pin::pin!(pending);
         let follows = tokio::select! {

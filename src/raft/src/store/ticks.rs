@@ -45,6 +45,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     let (server, mut changes) = (core.raft.server_metrics(), core.server_changes.clone());
     let mut quorum = QuorumCheck::default();
     let mut jitter: f64 = rand::rng().random();
+    // Tokio makes a system call for each new timer that is earlier than all that it had when it woke up.
+    // With the tick after next already set, neither a tick nor a heartbeat's timeout is.
+    let mut after_next = std::pin::pin!(sleep_until(Instant::now()));
     loop {
         let leads = server.borrow_watched().state == ServerState::Leader;
         let (timeouts, is_sole_voter) = (core.timeouts(), core.is_sole_voter());
@@ -61,6 +64,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             if is_sole_voter {
                 core.contact.lock().hear(now);
             }
+            after_next.as_mut().reset(next + timeouts.heartbeat);
             let sends = is_sole_voter || quorum.sends(now, acknowledged, &timeouts);
             for (_, link) in core.links.all() {
                 link.pause_heartbeats(!sends);
