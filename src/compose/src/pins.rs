@@ -2,7 +2,8 @@
 //!
 //! An *anchor* is a small node-local claim that a Pod names but does not mount. The scheduler
 //! puts all Pods with that claim on one node, and neither an update nor a rollback deletes it.
-//! An anchor would keep services on Ceph from failing over, so those get [`companions`] instead.
+//! An anchor would keep services on Ceph from failing over, so those get [`companions`] instead,
+//! unless one of them has node-local data too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -84,6 +85,10 @@ pub fn assign(candidates: &mut [Candidate<'_>], existing: &Existing) {
     for (members, claims) in groups(candidates.iter().map(|candidate| &candidate.claims)) {
         pin_group(candidates, &members, &claims, existing);
     }
+    let all: Vec<BTreeSet<String>> = candidates.iter().map(|it| &it.claims | &it.rbd_claims).collect();
+    for (members, _) in groups(all.iter()) {
+        pin_ceph_group(candidates, &members, existing);
+    }
 }
 
 /// The Kubernetes names of each set of services that claims on Ceph link. If all have a claim in common, the
@@ -158,6 +163,32 @@ fn pin_group(candidates: &mut [Candidate<'_>], members: &[usize], claims: &BTree
     if existing.has(&anchor) || (members.len() > 1 && new > 0 && !is_held && has_one_place) {
         for index in members {
             candidates[*index].pin(anchor.clone(), &nodes, existing);
+        }
+    }
+}
+
+/// A service could otherwise take a volume on Ceph to a node where another, which has node-local data, cannot follow.
+fn pin_ceph_group(candidates: &mut [Candidate<'_>], members: &[usize], existing: &Existing) {
+    let group: Vec<&Candidate<'_>> = members.iter().map(|index| &candidates[*index]).collect();
+    let Some(first) = group.iter().flat_map(|it| &it.rbd_claims).min() else { return };
+    let local: BTreeSet<&String> = group.iter().flat_map(|it| &it.claims).collect();
+    // In the second case, node-local claims already link all of them.
+    if local.is_empty() || groups(group.iter().map(|it| &it.claims)).len() == 1 {
+        return;
+    }
+    let anchor = anchor_name(&format!("ceph:{first}"));
+    let tied = group.iter().filter(|it| !it.claims.is_empty());
+    let mut nodes: BTreeSet<String> = tied.flat_map(|it| it.nodes.iter().cloned()).collect();
+    nodes.extend(local.iter().filter_map(|claim| existing.claims.get(*claim)?.clone()));
+    let is_new = nodes.is_empty() && !local.iter().any(|claim| existing.has(claim));
+    for index in members {
+        let candidate = &mut candidates[*index];
+        if existing.has(&anchor) || nodes.len() == 1 || is_new {
+            candidate.pin(anchor.clone(), &nodes, existing);
+        } else {
+            candidate.service.warn(
+                "not kept with the services that share its volumes: their local data is on several or unknown nodes",
+            );
         }
     }
 }

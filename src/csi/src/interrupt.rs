@@ -22,6 +22,7 @@ use crate::{Error, Host, Manager, Request};
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The manager's [`Host`] for one volume. Slow requests fail while any mount of it is to be unmounted.
+#[derive(Clone)]
 pub struct InterruptibleHost {
     pub manager: Arc<Manager>,
     /// The volume's lock, which identifies its mounts.
@@ -34,13 +35,13 @@ impl InterruptibleHost {
         run_unless(|| self.is_unmounting(), work).await
     }
 
-    fn is_unmounting(&self) -> bool {
+    pub fn is_unmounting(&self) -> bool {
         let mounts = self.manager.mounts.lock();
         mounts.values().any(|it| matches!(it.goal, Goal::Unmounted) && Arc::ptr_eq(&it.operation, &self.operation))
     }
 }
 
-async fn run_unless<T>(
+pub async fn run_unless<T>(
     is_interrupted: impl Fn() -> bool,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {

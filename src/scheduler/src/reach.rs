@@ -94,8 +94,8 @@ impl Reports {
         self.drivers.values().any(|drivers| drivers.contains(driver))
     }
 
-    /// Where the data of a path is, by the nodes that its Pod may use, dead ones included: on the shares that fenced
-    /// Pods have used, or else on nodes' own disks, or else on the shares that are mounted there.
+    /// Where the data of a path is, by the nodes that its Pod may use, dead ones included: on the shares and own
+    /// disks that fenced Pods have used, or else on the shares that are mounted there.
     pub fn backings(&self, path: &str, may_use: impl Fn(&str, &Labels) -> bool) -> Vec<Backing> {
         let (mut used, mut mounted, mut is_on_own_disk) = (BTreeSet::<&str>::new(), BTreeSet::<&str>::new(), false);
         for (node, (report, labels)) in &self.storage {
@@ -107,11 +107,9 @@ impl Reports {
                 mounted.extend(report.share_at(path).filter(|name| *name != AUTOMOUNT));
             }
         }
-        if used.is_empty() && is_on_own_disk {
-            return vec![Backing::OwnDisk];
-        }
-        let shares = if used.is_empty() { mounted } else { used };
-        shares.into_iter().map(|name| Backing::Share(name.to_owned())).collect()
+        let shares = if used.is_empty() && !is_on_own_disk { mounted } else { used };
+        let shares = shares.into_iter().map(|name| Backing::Share(name.to_owned()));
+        shares.chain(is_on_own_disk.then_some(Backing::OwnDisk)).collect()
     }
 
     /// Why a node is known not to have what is required.
@@ -132,6 +130,10 @@ impl Reports {
             return Some(Rejection::Feature("node(s) didn't have the volume's CSI driver"));
         }
         required.data.iter().find_map(|(path, backings)| {
+            // Records name no volume, so either could be another's data.
+            if backings.len() > 1 && backings.contains(&Backing::OwnDisk) {
+                return Some(Rejection::Feature("node(s) disagreed on whether the hostPath is on a share"));
+            }
             let reaches = report().map(|report| backings.iter().any(|backing| report.reaches(path, backing)));
             match (backings.first()?, reaches) {
                 (_, Some(true)) | (Backing::Share(_), None) => None,
@@ -141,5 +143,28 @@ impl Reports {
                 _ => Some(Rejection::Feature("node(s) didn't have the disk with the data of the hostPath")),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_on_both_a_disk_and_a_share_needs_an_affinity() {
+        let mut reports = Reports::default();
+        for (node, backing) in [("disk", Backing::OwnDisk), ("share", Backing::Share("nfs:f:/a".to_owned()))] {
+            let mut report = NodeStorage::default();
+            if let Backing::Share(name) = &backing {
+                report.shares.insert("/db".to_owned(), name.clone());
+            }
+            report.data.insert("/db".to_owned(), backing);
+            reports.storage.insert(node.into(), (report, Labels::new()));
+        }
+        for (excluded, expected) in [("", [false, false]), ("share", [true, false]), ("disk", [false, true])] {
+            let data = vec![("/db".to_owned(), reports.backings("/db", |node, _| node != excluded))];
+            let required = Required { data, ..Required::default() };
+            assert_eq!(["disk", "share"].map(|node| reports.reject(&required, node).is_none()), expected);
+        }
     }
 }

@@ -488,11 +488,10 @@ impl Storage {
             }
         }
         for (path, is_inline) in paths {
-            let backings = self.reports.backings(&path, |node, labels| self.may_use(pod, node, labels));
+            let mut backings = self.reports.backings(&path, |node, labels| self.may_use(pod, node, labels));
             // Replicas may each keep their own data in a path of their template.
-            if !is_inline || backings != [Backing::OwnDisk] {
-                required.data.push((path, backings));
-            }
+            backings.retain(|backing| !is_inline || *backing != Backing::OwnDisk);
+            required.data.push((path, backings));
         }
         required
     }

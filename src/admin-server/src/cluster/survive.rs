@@ -23,7 +23,7 @@ use serde_json::Value;
 
 use super::ClusterPaths;
 use super::survive_ceph::CephCheck;
-use super::survive_failover::{stateful_pods, without_pods};
+use super::survive_failover::{note_frozen_writers, stateful_pods, without_pods};
 use super::survive_images::{ImageNotes, check_stateful_pods, confine};
 use super::survive_resources::{Loss, VirtualIps};
 
@@ -338,7 +338,11 @@ impl ClusterPaths {
             let mut report = SurvivalReport { stateful_pods, ..zones };
             let ceph = CephCheck { snapshot: &snapshot, outlook: outlook.as_ref() };
             ceph.check_stateful_pods(&mut report);
-            ceph.check_zones(&mut report, &members, &nodes(&snapshot), pods(&snapshot).iter().filter_map(PodOf::bound));
+            let nodes = nodes(&snapshot);
+            ceph.check_zones(&mut report, &members, &nodes, pods(&snapshot).iter().filter_map(PodOf::bound));
+            if !has_fence_command {
+                note_frozen_writers(&mut report, &snapshot, &nodes);
+            }
             (report, barque_teams::review::review(&snapshot))
         };
         let report = tokio::task::spawn_blocking(report).await;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use barque_admin::survival::{FailoverObstacle, StatefulPodReport};
+use barque_admin::survival::{FailoverObstacle, Fate, ResourceReport, StatefulPodReport, SurvivalReport};
 use barque_api::fencing::{ANNOTATION, FENCE, WATCHDOG_CONDITION, opts_in};
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use barque_api::uniqueness::Tie;
 use barque_api::validation::Fields as _;
+use barque_api::volume_properties::{Properties, ShutOut, fenced_data, fenced_volumes};
 use barque_runtime::fencing::{Lease, PodRef};
 use barque_runtime::twins;
 use barque_scheduler::ClusterState;
@@ -42,6 +43,39 @@ pub(super) fn stateful_pods(snapshot: &Snapshot, epoch: u32, has_fence_command: 
     let mut reports: Vec<_> = snapshot.list("pods", None).filter_map(|pod| cluster.report(pod)).collect();
     reports.sort_by_key(|report| report.fails_over);
     reports
+}
+
+/// Names, under their zones, the Pods whose failover relies on the watchdog alone. The verdict stays.
+pub(super) fn note_frozen_writers(report: &mut SurvivalReport, snapshot: &Snapshot, nodes: &[NodeInfo]) {
+    for pod in report.stateful_pods.iter().filter(|pod| pod.fails_over) {
+        let own = nodes.iter().find(|node| *node.name == *pod.node).and_then(NodeInfo::zone);
+        if let Some(zone) = report.zones.iter_mut().find(|it| it.quorum.survives && own == Some(it.zone.as_str()))
+            && let Some(why) = frozen_writer_note(snapshot, &pod.namespace, &pod.name)
+        {
+            let (kind, namespace, name) = ("Pod".to_owned(), pod.namespace.clone(), pod.name.clone());
+            zone.resources.push(ResourceReport { fate: Fate::Kept, kind, namespace, name, why: why.to_owned() });
+        }
+    }
+}
+
+fn frozen_writer_note(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<&'static str> {
+    let pod = snapshot.find("pods", namespace, name)?.typed::<Pod>().ok()?;
+    let (bound, inline_paths) = (twins::volumes(snapshot, &pod), fenced_data(&pod, []));
+    let mut note = None;
+    for volume in fenced_volumes(&pod) {
+        let properties = match &volume.persistent_volume_claim {
+            Some(claim) => bound.iter().find(|it| it.0 == claim.claim_name).and_then(|it| Properties::of(&it.1)),
+            None => {
+                Properties::of_inline(volume).filter(|it| it.path().is_none_or(|path| inline_paths.contains(&path)))
+            }
+        };
+        match properties.map(|it| it.shut_out) {
+            Some(ShutOut::Never) => return Some("its storage does not refuse a frozen writer"),
+            Some(ShutOut::Driver) => note = Some("its CSI driver may not refuse a frozen writer"),
+            _ => {}
+        }
+    }
+    note
 }
 
 impl Cluster<'_> {
@@ -202,6 +236,19 @@ mod tests {
         let terms = Terms { pods: BTreeSet::from([pod]), wait_ms: Some(35_000) };
         snapshot.stage(&Lease { terms, ..Lease::default() }.put("a"));
         snapshot
+    }
+
+    #[test]
+    fn storage_that_accepts_a_frozen_writer_is_noted() {
+        for (source, expected) in [
+            (json!({"nfs": {"server": "f", "path": "/"}}), Some("its storage does not refuse a frozen writer")),
+            (json!({"csi": {"driver": "d"}}), Some("its CSI driver may not refuse a frozen writer")),
+            (json!({"rbd": {"monitors": ["m"], "image": "i"}}), None),
+        ] {
+            for is_inline in [false, true] {
+                assert_eq!(frozen_writer_note(&two_nodes(&source, is_inline, [&Value::Null; 2]), "n", "p"), expected);
+            }
+        }
     }
 
     #[test]

@@ -169,8 +169,7 @@ pub(crate) fn record(data_dir: &Path, desired: &Desired, is_starting: bool) -> R
     for path in desired.spec().volumes.iter().flatten().filter_map(|volume| watched(data_dir, desired, volume)) {
         verify(data_dir, path)?;
         let Some(now) = observe(path)? else { continue };
-        let is_special = || Path::new(path).metadata().is_ok_and(|it| !it.is_dir() && !it.is_file());
-        let (is_data, file) = (data.contains(&path) && !is_special(), file_of(data_dir, path));
+        let (is_data, file) = (data.contains(&path) && may_hold_data(Path::new(path)), file_of(data_dir, path));
         let _writing = WRITING.lock();
         let known = read(&file)?;
         let mut next = known.clone().filter(|it| !is_starting || !it.admits(&now)).unwrap_or(now);
@@ -182,11 +181,20 @@ pub(crate) fn record(data_dir: &Path, desired: &Desired, is_starting: bool) -> R
             // Only the order of removal depends on it.
             let _ = is_starting.then(|| touch(&file));
         } else if next.is_fenced || next.has_own_mount() {
-            write(data_dir, &next).map_err(|error| HostPathError::Record { file, error })?;
-            found.has_news |= next.is_fenced;
+            match write(data_dir, &next) {
+                Ok(()) => found.has_news |= next.is_fenced,
+                Err(error) if is_data => return Err(HostPathError::Record { file, error }),
+                Err(error) => tracing::warn!(path, %error, "cannot record the mount of a host path"),
+            }
         }
     }
     Ok(found)
+}
+
+/// Not a socket, a device or a file of the machine's configuration. The masters follow the node's report in this.
+fn may_hold_data(path: &Path) -> bool {
+    let Ok(found) = path.metadata() else { return true };
+    found.is_dir() || (found.is_file() && !path.starts_with("/etc"))
 }
 
 fn touch(file: &Path) -> io::Result<()> {
@@ -225,6 +233,14 @@ mod tests {
         ] {
             let path = "/mnt/a/db";
             assert_eq!(on(path, "/mnt/a", before).admits(&on(path, point, now)), expected, "{before} {point} {now}");
+        }
+    }
+
+    #[test]
+    fn devices_and_files_under_etc_are_not_data() {
+        assert!(may_hold_data(tempfile::NamedTempFile::new().unwrap().path()));
+        for (path, expected) in [("/etc", true), ("/etc/passwd", false), ("/dev/null", false)] {
+            assert_eq!(may_hold_data(Path::new(path)), expected, "{path}");
         }
     }
 

@@ -57,3 +57,16 @@ fn another_class_for_an_existing_claim_is_refused() {
     assert!(error.message.ends_with("move-to-ceph.md"), "{error}");
     project(services, "{}", Some("node-local"), "ceph").expect("a new default leaves existing claims alone");
 }
+
+#[test]
+fn local_data_anchors_all_that_share_a_volume_with_its_service() {
+    let services = "a: {image: i, volumes: ['v:/v', '/srv/a:/a']}, b: {image: i, volumes: ['v:/v']}, c: {image: i, volumes: ['w:/w']}";
+    let anchor = crate::pins::anchor_name("ceph:v");
+    for present in [None, Some("ceph")] {
+        let converted = project(services, ON_CEPH, present, "node-local").unwrap();
+        for (service, expected) in [("a", true), ("b", true), ("c", false)] {
+            let volumes = &converted.find("Deployment", service)["spec"]["template"]["spec"]["volumes"];
+            assert_eq!(volumes.to_string().contains(&anchor), expected, "{service}");
+        }
+    }
+}

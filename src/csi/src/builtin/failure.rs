@@ -63,6 +63,13 @@ pub enum Failure {
     OtherWriter { node: String, address: String },
     #[error("another node has taken the image; delete the Pods that use it on this node to mount it again")]
     Displaced,
+    #[error(
+        "the image has no owner yet, so the cluster from which this one was restored may still use it; \
+         if that one has ended, run `barque volume adopt`"
+    )]
+    NotAdopted,
+    #[error("a request to Ceph was abandoned, because the volume had to be unmounted")]
+    Interrupted,
     #[error("expected one mapping of the image by this agent, found {0}")]
     Mappings(usize),
     #[error("the device has {found} bytes, less than the volume's capacity of {wanted}")]

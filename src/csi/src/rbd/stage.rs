@@ -49,16 +49,17 @@ impl Stage {
             }
             if !mounter.check_file_system(device, &disk.fs_type, write).await? {
                 if !is_marked {
-                    blank::check_extents(device, access.image.extents().await?).await?;
+                    let extents = access.interruptible(access.image.extents()).await??;
+                    access.interruptible(blank::check_extents(device, extents)).await??;
                 }
-                access.image.set_formatting(&mapping.address).await?;
+                access.interruptible(access.image.set_formatting(&mapping.address)).await??;
                 is_marked = true;
                 tracing::info!(image = access.image.spec(), fs_type = disk.fs_type, "formatting a blank RBD image");
                 mounter.format(device, &disk.fs_type).await?;
             }
         }
         if is_marked {
-            access.image.clear_formatting().await?;
+            access.interruptible(access.image.clear_formatting()).await??;
         }
         if mounter.block {
             mounter.bind(device, &self.path, false).await

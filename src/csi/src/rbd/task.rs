@@ -39,7 +39,13 @@ fn is_temporary(failure: &Failure) -> bool {
             | Failure::UnknownLocker(_)
             | Failure::OtherWriter { .. }
             | Failure::Displaced
+            | Failure::NotAdopted
+            | Failure::Interrupted
     )
+}
+
+fn is_of_mkfs(failure: &Failure) -> bool {
+    matches!(failure, Failure::Program { program, .. } | Failure::Timeout(program, _) if program.starts_with("mkfs."))
 }
 
 fn has_stopped(staging: &Path) -> Result<bool, Error> {
@@ -83,25 +89,31 @@ impl Task {
             check_id(&info, wanted)?;
         }
         let writer = Writer::new(self.manager.settings.node.as_str(), disk.volume.clone());
-        let access = Access { image, info, ownership, writer, shared: disk.shared };
+        let observer = host.clone();
+        let is_unmounting = Box::new(move || observer.is_unmounting());
+        let access = Access { image, info, ownership, writer, shared: disk.shared, is_unmounting };
 
         let _operation = self.operation.lock().await;
         self.check_sharing(volume, "pool and image")?;
         if paths::is_mounted(&stage.path)? {
             if !disk.read_only {
                 let mapping = stage.devices.only().await?;
-                access.verify(&mapping.address).await?;
+                access.interruptible(Box::pin(access.verify(&mapping.address))).await??;
                 self.remember_writer(&access, &mapping);
             }
             self.mark_staged(volume).await?;
         } else {
             self.mark_staged(volume).await?;
             let staged = Box::pin(self.stage_rbd(volume, stage, &access, &disk.current_monitors(&secret))).await;
+            if staged.as_ref().is_err_and(is_of_mkfs) {
+                // The record stays in the image: the formatting mark counts only for a node that displaces it.
+                self.manager.rbd_writers.lock().remove(&stage.path);
+            }
             // No mapping stays while the Pod waits. If this fails, the tear-down repeats it.
             if staged.is_err() && stage.unstage().await.is_ok() {
                 self.remove_rbd_writer();
-                // The kernel may yet complete a mapping that has timed out.
-                if !matches!(staged, Err(Failure::Ceph(barque_ceph::Error::Timeout { .. }))) {
+                // The kernel may yet complete a mapping that has timed out or was interrupted.
+                if !matches!(staged, Err(Failure::Interrupted | Failure::Ceph(barque_ceph::Error::Timeout { .. }))) {
                     self.save(|record| record.staged = false).await?;
                 }
             }
@@ -124,13 +136,13 @@ impl Task {
         let devices = &stage.devices;
         devices.unmap().await?;
         let (mapping, is_marked) = if devices.disk.read_only {
-            access.metadata().await?;
-            (devices.map(&access.image, monitors).await?, false)
+            access.interruptible(access.metadata()).await??;
+            (access.interruptible(devices.map(&access.image, monitors)).await??, false)
         } else {
             let map = async {
                 devices.map(&access.image, monitors).await.inspect(|mapping| self.remember_writer(access, mapping))
             };
-            access.acquire(self.confirm(volume), map).await?
+            access.interruptible(Box::pin(access.acquire(self.confirm(volume), map))).await??
         };
         stage.mount(access, &mapping, is_marked, !volume.read_only, &volume.mount_options).await
     }

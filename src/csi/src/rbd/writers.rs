@@ -6,6 +6,7 @@ use barque_ceph::{Image, Info, Metadata, Writer};
 use super::device::Mapping;
 use crate::Error;
 use crate::builtin::failure::Failure;
+use crate::interrupt::run_unless;
 
 /// This node's access to an image.
 pub struct Access {
@@ -16,9 +17,17 @@ pub struct Access {
     pub writer: Writer,
     /// The volume is a raw device that several nodes write to.
     pub shared: bool,
+    /// Whether an unmount waits for the volume's lock.
+    pub is_unmounting: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Access {
+    /// Runs work that an unmount may abandon at any point. It must not write to the device.
+    pub async fn interruptible<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let work = Box::pin(work);
+        run_unless(|| (self.is_unmounting)(), async { Ok(work.await) }).await.map_err(|_| Failure::Interrupted)
+    }
+
     /// Fails if the image belongs to another cluster.
     pub async fn metadata(&self) -> Result<Metadata, Failure> {
         let metadata = self.image.metadata(&self.info.id).await?;
@@ -38,6 +47,9 @@ impl Access {
         let (image, id) = (&self.image, self.info.id.as_str());
         // Step 1. The records come first: a writer that arrived in between would seem to have lost its watch.
         let metadata = self.metadata().await?;
+        if metadata.owner.is_none() && self.ownership.owner.epoch > 0 && !self.ownership.has_adopted {
+            return Err(Failure::NotAdopted);
+        }
         let (watchers, locks) = tokio::try_join!(image.watchers(), image.locks())?;
         let displaced = self.displaced(&metadata, &watchers)?;
         if let Some(lock) = locks.iter().find(|lock| !metadata.writers.contains_key(&lock.address)) {

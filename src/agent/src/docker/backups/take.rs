@@ -13,6 +13,7 @@ use barque_restic::{Consistency, DATA, Depth, Error, Label, Restic, Summary, exp
 use super::commands::{self, Commands};
 use super::upkeep::{corrupt, corruption_in};
 use super::{Node, TaskError, blocking, described, listing};
+use crate::fencing::lease::Gate;
 use crate::pods::model::{Desired, claim};
 use crate::volumes::node_volumes::restore::{is_as_restored, receipt_of};
 use crate::volumes::node_volumes::service::{VolumeLock, place};
@@ -211,6 +212,11 @@ async fn disturbance(node: &Node, volume: &LocalVolume, user: Option<&User>, con
             return "a Pod has started on the volume meanwhile";
         }
         if let Some(user) = user.filter(|_| volume.path.is_empty() || consistency == Consistency::Hooks) {
+            // The backup's mount keeps the device open, and the watchdog resets a node that cannot release it.
+            let standing = node.runtime.shared.fencing.get().and_then(|fencing| fencing.standing(user.pod.uid()));
+            if standing.is_some_and(|it| it.gate == Gate::Lost) {
+                return "its Pod has lost the fencing lease";
+            }
             let now = node.runtime.workers.lock().get(user.pod.uid()).map(|it| Arc::clone(&it.desired.borrow()));
             let is_staying = now.is_some_and(|pod| !pod.deleting() && !pod.removed && !pod.fenced);
             if !is_staying || node.runtime.shared.pressure.has_ended(user.pod.uid()) {

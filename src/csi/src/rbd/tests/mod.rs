@@ -95,15 +95,16 @@ impl Ceph {
         Arc::new(Self(Mutex::new(state)))
     }
 
-    /// For a node of cluster `c` in epoch 1.
+    /// For a node of cluster `c` in epoch 0.
     fn access(self: &Arc<Self>, node: &str, volume: Option<&str>) -> Access {
         let client = Client::new(&["mon".to_owned()], "u", Credential::Key(KEY.to_owned())).unwrap();
         Access {
             image: Image::new(client.with_runner(Arc::<Self>::clone(self)), "rbd", "i").unwrap(),
             info: serde_json::from_value(info()).unwrap(),
-            ownership: Ownership::new(Owner::new("c", 1), false),
+            ownership: Ownership::new(Owner::new("c", 0), false),
             writer: Writer::new(node, volume.map(str::to_owned)),
             shared: false,
+            is_unmounting: Box::new(|| false),
         }
     }
 }

@@ -159,3 +159,13 @@ async fn only_the_last_writers_mark_allows_formatting_again() {
         assert_eq!(second.acquire(ready(Ok(())), map(NEW)).await.unwrap().1, expected);
     }
 }
+
+#[tokio::test]
+async fn a_restored_cluster_takes_an_image_without_an_owner_only_after_adoption() {
+    let ceph = Ceph::new(State::default());
+    let mut access = Access { ownership: Ownership::new(Owner::new("c", 1), false), ..ceph.access("a", None) };
+    assert!(matches!(acquire(&access, NEW).await, Err(Failure::NotAdopted)));
+    assert!(ceph.0.lock().changes.is_empty());
+    access.ownership.has_adopted = true;
+    acquire(&access, NEW).await.unwrap();
+}
