@@ -116,6 +116,10 @@ pub(super) fn summary(state: &State, machines: &Machines, pools: &BTreeSet<Strin
             (size, None) => format!("{size} copies"),
         };
         parts.push(format!("pool {name} is set to {copies} and needs {}", pool.min_size));
+        if let Verdict::Stops(why) = judge(state, machines, name, &BTreeSet::new()) {
+            parts.push(why);
+            continue;
+        }
         let (mut needed, mut doubt) = (Vec::new(), None);
         for &machine in &inside {
             match judge(state, machines, name, &BTreeSet::from([machine.as_str()])) {

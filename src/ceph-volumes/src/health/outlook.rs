@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use barque_admin::findings::{Area, Health};
+use barque_api::rbd::{SECRET_NAME, SECRET_NAMESPACE};
 use barque_api::validation::Fields as _;
 use barque_store::{Snapshot, Term};
 use serde_json::Value;
@@ -51,7 +52,7 @@ impl Outlook {
         // That Secret's monitors replace the volume's.
         let secret = source.at("secretRef");
         let mut monitors = source.list("monitors").iter().filter_map(Value::as_str);
-        let is_here = (secret.text("namespace"), secret.text("name")) == ("kube-system", "barque-ceph")
+        let is_here = (secret.text("namespace"), secret.text("name")) == (SECRET_NAMESPACE, SECRET_NAME)
             || monitors.any(|it| self.monitors.contains(without_port(it)));
         is_here.then_some(source.at("pool").as_str().unwrap_or("rbd"))
     }

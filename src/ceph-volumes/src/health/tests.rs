@@ -115,6 +115,7 @@ fn one_line_states_the_copies() {
     for (output, expected) in [
         (one_host(), "1 copy and needs 1; Ceph's hosts outside this cluster are assumed to stay up: vm"),
         (three_hosts(&[]), "3 copies, one per host, and needs 2; it survives the loss of any one"),
+        (three_hosts(&[(FLAGS, json!("full"))]), "needs 2; the Ceph pool rbd is full"),
         (three_hosts(&[("/osd/osds/0/up", json!(0))]), "it stops without any one of these machines: b, c"),
     ] {
         let summary = health(&output, Some(1)).summary;
