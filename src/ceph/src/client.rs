@@ -1,5 +1,7 @@
 //! Calls to Ceph's programs as one user. The key goes to standard input, and the host's `ceph.conf` is not read.
 
+use std::net::{IpAddr, Ipv6Addr};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -85,7 +87,17 @@ pub fn check_name(what: &'static str, name: &str) -> Result<(), Error> {
 
 /// Checks a monitor's host name or address, with an optional port.
 pub fn check_monitor(monitor: &str) -> Result<(), Error> {
-    check("monitor address", monitor, "._-:[]")
+    if monitor.parse::<IpAddr>().is_ok() {
+        return Ok(());
+    }
+    let split = monitor.rsplit_once(':').filter(|(_, port)| port.parse::<NonZeroU16>().is_ok());
+    let host = split.map_or(monitor, |(host, _)| host);
+    let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    if bracketed.is_some_and(|it| it.parse::<Ipv6Addr>().is_ok()) || check_name("host", host).is_ok() {
+        Ok(())
+    } else {
+        Err(Error::Invalid { what: "monitor address (HOST or HOST:PORT)", value: monitor.to_owned() })
+    }
 }
 
 impl Client {
@@ -199,4 +211,19 @@ impl Client {
 fn command(program: &str, arguments: &[&str]) -> String {
     let is_word = |it: &&str| !it.starts_with('-') && it.chars().all(|it| it.is_ascii_lowercase() || it == '-');
     [program].into_iter().chain(arguments.iter().copied().take_while(is_word)).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_monitor_is_a_host_with_an_optional_port() {
+        for good in ["mon-1.example", "mon:3300", "192.0.2.1:6789", "2001:db8::1", "[2001:db8::1]", "[::1]:3300"] {
+            assert!(check_monitor(good).is_ok(), "{good}");
+        }
+        for bad in ["", ":3300", "mon:0", "192.0.2.1:99999", "v2:192.0.2.1:3300/0", "a,b", "-m", "[mon]"] {
+            assert!(check_monitor(bad).is_err(), "{bad}");
+        }
+    }
 }

@@ -15,6 +15,8 @@ const CEPH: &str = "ceph";
 #[derive(Debug, Clone, Default)]
 pub struct Classes {
     by_claim: BTreeMap<String, String>,
+    /// The claims' requests.
+    sizes: BTreeMap<String, String>,
     default: Option<String>,
     /// Those whose volumes are RBD images.
     rbd: BTreeSet<String>,
@@ -25,9 +27,11 @@ impl Classes {
     pub fn of(claims: &[Value], classes: &[Value]) -> Self {
         let name = |object: &Value| object["metadata"]["name"].as_str().map(str::to_owned);
         let class = |claim: &Value| claim["spec"]["storageClassName"].as_str().map(str::to_owned);
+        let size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].as_str().map(str::to_owned);
         let rbd = classes.iter().filter(|it| it["provisioner"] == barque_api::rbd::PROVISIONER);
         Self {
             by_claim: claims.iter().filter_map(|claim| name(claim).zip(class(claim))).collect(),
+            sizes: claims.iter().filter_map(|claim| name(claim).zip(size(claim))).collect(),
             default: default_class(classes).and_then(name),
             rbd: rbd.filter_map(name).chain(classes.is_empty().then(|| CEPH.to_owned())).collect(),
         }
@@ -37,6 +41,11 @@ impl Classes {
     pub(crate) fn is_rbd(&self, claim: &str, wanted: Option<&str>) -> bool {
         let class = self.by_claim.get(claim).map(String::as_str).or(wanted).or(self.default.as_deref());
         class.is_some_and(|class| self.rbd.contains(class))
+    }
+
+    /// The size that an existing RBD claim keeps if the file states none. An image that has grown cannot shrink.
+    pub(crate) fn kept_size(&self, claim: &str) -> Option<String> {
+        self.sizes.get(claim).filter(|_| self.is_rbd(claim, None)).cloned()
     }
 
     /// Refuses another class for an existing claim. The API would too, without saying how to keep the data.

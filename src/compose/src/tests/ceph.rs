@@ -14,7 +14,8 @@ fn project(services: &str, volume: &str, present: Option<&str>, default: &str) -
         let annotations = json!({"storageclass.kubernetes.io/is-default-class": (name == default).to_string()});
         json!({"metadata": {"name": name, "annotations": annotations}, "provisioner": provisioner})
     });
-    let claim = |name: &str| present.map(|it| json!({"metadata": {"name": name}, "spec": {"storageClassName": it}}));
+    let spec = |class: &str| json!({"storageClassName": class, "resources": {"requests": {"storage": "200Mi"}}});
+    let claim = |name: &str| present.map(|it| json!({"metadata": {"name": name}, "spec": spec(it)}));
     let claims: Vec<Value> = ["v", "w"].into_iter().filter_map(claim).collect();
     let options = Options { existing: Existing::of(&claims, &[], &classes), ..Options::default() };
     let choices = Choices { classes: Classes::of(&claims, &classes), ..Choices::default() };
@@ -68,5 +69,13 @@ fn local_data_anchors_all_that_share_a_volume_with_its_service() {
             let volumes = &converted.find("Deployment", service)["spec"]["template"]["spec"]["volumes"];
             assert_eq!(volumes.to_string().contains(&anchor), expected, "{service}");
         }
+    }
+}
+
+#[test]
+fn an_image_keeps_its_size_if_the_file_states_none() {
+    for (present, expected) in [(Some("ceph"), "200Mi"), (None, "1Gi")] {
+        let converted = project("db: {image: i, volumes: ['v:/v']}", "{}", present, "ceph").unwrap();
+        assert_eq!(converted.find("PersistentVolumeClaim", "v")["spec"]["resources"]["requests"]["storage"], expected);
     }
 }
