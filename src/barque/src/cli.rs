@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use barque_devtools::dev::args::DevArgs;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cmd::agent::AgentArgs;
 use crate::cmd::apply::ApplyArgs;
@@ -32,11 +32,13 @@ use crate::cmd::release::run::RunArgs;
 use crate::cmd::reset::ResetArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::server::ServerArgs;
+use crate::cmd::status::StatusArgs;
 use crate::cmd::volume::VolumeArgs;
 use crate::cmd::watchdog::WatchdogArgs;
+use crate::help;
 
 /// A binary that was made to be tested says so.
-const VERSION: &str =
+pub const VERSION: &str =
     if barque_faults::is_armed() { concat!(env!("BARQUE_VERSION"), " with faults") } else { env!("BARQUE_VERSION") };
 
 /// A highly available control plane for containers, with the Kubernetes API.
@@ -49,18 +51,27 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// All commands and arguments, with the groups and examples of their help.
+    pub fn definition() -> clap::Command {
+        help::extend(Self::command())
+    }
+
+    fn parse_words(words: &[OsString]) -> Result<Self, clap::Error> {
+        Self::from_arg_matches_mut(&mut Self::definition().try_get_matches_from(words)?)
+    }
+
     /// Parses a command line. Compose's `exec SERVICE COMMAND` gets the `--` that it lacks: no single grammar
     /// tells `exec web sh -c ls` from `exec shop web -c main -- ls`.
     pub fn read(words: impl IntoIterator<Item: Into<OsString>>) -> Result<Self, clap::Error> {
         let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-        Self::try_parse_from(&words).or_else(|error| {
+        Self::parse_words(&words).or_else(|error| {
             let mut starts = (3..words.len())
                 .take_while(|at| words[1] == "exec" && words[*at] != "--")
                 .filter(|at| !words[*at].as_encoded_bytes().starts_with(b"-"));
             let with_dashes = |at: usize| {
                 let mut words = words.clone();
                 words.insert(at, "--".into());
-                Self::try_parse_from(words).ok()
+                Self::parse_words(&words).ok()
             };
             starts.find_map(with_dashes).ok_or(error)
         })
@@ -96,9 +107,11 @@ pub enum Command {
     Join(JoinArgs),
     /// Join a cluster as a worker node.
     JoinNode(JoinNodeArgs),
+    /// Show the cluster's health and problems. Short for `barque cluster status`.
+    Status(StatusArgs),
     /// Inspect and operate a running cluster.
     Cluster(ClusterArgs),
-    /// List, move and abandon node-local volumes.
+    /// Back up and restore volumes, and list, move or abandon node-local ones.
     Volume(VolumeArgs),
     /// Ship local images to the cluster without a registry, and list or remove them.
     Image(ImageArgs),
@@ -132,6 +145,8 @@ pub enum Command {
     Restore(Box<RestoreArgs>),
     /// Recover from permanent quorum loss.
     Recover(Box<RecoverArgs>),
+    /// Print the version of this binary.
+    Version,
     /// Print a shell completion script.
     Completion {
         /// The shell to complete for.
@@ -146,7 +161,6 @@ pub enum Command {
 mod tests {
     use std::path::Path;
 
-    use clap::CommandFactory;
     use clap::error::ErrorKind::{ArgumentConflict, DisplayHelp, DisplayVersion, InvalidSubcommand, UnknownArgument};
 
     use super::*;

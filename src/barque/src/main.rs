@@ -3,6 +3,7 @@
 
 mod cli;
 mod cmd;
+mod help;
 mod logging;
 
 use std::error::Error;
@@ -13,12 +14,11 @@ use barque_pki::tls;
 use barque_process::journal::{self, Priority};
 use barque_process::shutdown::run_to_end;
 use barque_process::{errors, inherited, outln, stdout};
-use clap::CommandFactory;
 
-use crate::cli::{Cli, Command};
+use crate::cli::{Cli, Command, VERSION};
 use crate::cmd::{
     agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, image, init, install, join, join_node,
-    recovery, release, reset, schedule, server, volume, watchdog,
+    recovery, release, reset, schedule, server, status, volume, watchdog,
 };
 
 #[global_allocator]
@@ -66,11 +66,15 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::DnsServer(args) => dns_server::run(&args),
         Command::Watchdog(args) => Ok(watchdog::run(args)?),
         Command::Certs(args) => Ok(certs::run(args)?),
-        Command::Completion { shell } => {
-            generate::completion(shell, Cli::command());
+        Command::Version => {
+            outln!("barque {VERSION}");
             Ok(())
         }
-        Command::Generate(document) => generate::run(document, Cli::command()),
+        Command::Completion { shell } => {
+            generate::completion(shell, Cli::definition());
+            Ok(())
+        }
+        Command::Generate(document) => generate::run(document, Cli::definition()),
         Command::Init(args) => Ok(runtime()?.block_on(init::run(&args))?),
         Command::Install(args) => Ok(runtime()?.block_on(install::run(*args))?),
         Command::Doctor(args) => runtime()?.block_on(doctor::run(args)),
@@ -90,6 +94,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Remove(args) => Ok(runtime()?.block_on(release::remove::run(args))?),
         Command::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
         Command::Drill(args) => runtime()?.block_on(drill::run(args)),
+        Command::Status(args) => runtime()?.block_on(status::run(args)),
         Command::Cluster(args) => runtime()?.block_on(cluster::run(args)),
         Command::Volume(args) => Ok(runtime()?.block_on(volume::run(args))?),
         Command::Image(args) => Ok(runtime()?.block_on(image::run(args))?),

@@ -55,6 +55,9 @@ fn sections(parent: &Command, heading: &str) -> String {
         index += &format!("| [{}](#{}) | {about} |\n", command.get_name(), name.replace(' ', "-"));
         text += &format!("\n{heading} {name}\n\n{about}.{}\n", list("Alias", command.get_visible_aliases()));
         text += &format!("\n`{}`\n", command.clone().render_usage().to_string().lines().next().unwrap_or_default());
+        if let Some(example) = name.strip_prefix("barque ").and_then(crate::help::example) {
+            text += &format!("\nExample: `{example}`\n");
+        }
         let is_listed = |arg: &&Arg| {
             let inherited = parent.get_arguments().any(|other| other.is_global_set() && other.get_id() == arg.get_id());
             !inherited && !arg.is_hide_set() && !["help", "version"].contains(&arg.get_id().as_str())

@@ -28,5 +28,6 @@ pub mod reset;
 mod restore_flags;
 pub mod schedule;
 pub mod server;
+pub mod status;
 pub mod volume;
 pub mod watchdog;

@@ -18,7 +18,7 @@ use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, NEEDS_REGISTRY, SurvivalReport, WorkloadReport, ZoneReport};
 use barque_api::world::World;
 use barque_process::errln;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -34,18 +34,22 @@ const MAX_SHOWN: usize = 50;
 /// For masters that the first one does not reach.
 const OTHERS_PATIENCE: Duration = Duration::from_secs(10);
 
+/// What makes `status` fail.
+#[derive(Debug, Args)]
+pub struct StatusChecks {
+    /// Exit with 1 if there is a problem.
+    #[arg(long)]
+    check: bool,
+    /// With --check, also exit with 1 if an application fails for reasons of its own.
+    #[arg(long, requires = "check")]
+    applications: bool,
+}
+
 /// Commands about members and leadership.
 #[derive(Debug, Subcommand)]
 pub enum MemberAction {
     /// Show masters, nodes, network, storage, backups and certificates, and each problem with its remedy.
-    Status {
-        /// Exit with 1 if there is a problem.
-        #[arg(long)]
-        check: bool,
-        /// With --check, also exit with 1 if an application fails for reasons of its own.
-        #[arg(long, requires = "check")]
-        applications: bool,
-    },
+    Status(StatusChecks),
     /// List the unfinished operations, and the commands that resume or cancel them.
     Operations,
     /// Cancel an unfinished operation.
@@ -152,7 +156,7 @@ pub enum TokenAction {
 pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Result<(), Box<dyn Error>> {
     let remote = &Remote::open(&args)?;
     match action {
-        MemberAction::Status { check, applications } => return show_status(remote, output, check, applications).await,
+        MemberAction::Status(checks) => return show_status(remote, output, checks.check, checks.applications).await,
         MemberAction::Operations => operations::list(remote, output).await?,
         MemberAction::Cancel { kind } => operations::cancel(remote, output, kind).await?,
         MemberAction::TransferLeader { to } => transfer(remote, output, to).await?,
