@@ -279,15 +279,17 @@ dockerd:
 	@[ -n "$(BARQUE_DOCKERD)" ] || sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
 
 conformance-suite: ## Build Kubernetes' conformance tests and their images, as root
-	@$(call need,golang-1.19-go debootstrap busybox-static)
-	$(SUDO) python3 -B tests/tools/conformance.py $(CONFORMANCE) --prepare
+	@$(if $(SUITE),,$(call need,golang-1.19-go debootstrap busybox-static))
+	@[ -z "$(IMAGES)" ] || $(SUDO) xargs -a $(IMAGES) docker image inspect >/dev/null
+	$(SUDO) env SUITE=$(SUITE) python3 -B tests/tools/conformance.py $(CONFORMANCE) --prepare
 
 conformance: HOSTS ?= 3
 # The suite needs two nodes.
 conformance: NODES = $(if $(filter 1,$(HOSTS)),2,$(HOSTS))
-conformance: build conformance-suite ## Run Kubernetes' own conformance tests on three hosts (FOCUS="sig-apps" SKIP="Serial" HOSTS=1), as root
+conformance: IMAGE_LISTS = $(if $(SUITE),/dev/null,$(CONFORMANCE)/images) $(IMAGES)
+conformance: build conformance-suite ## Run Kubernetes' own conformance tests on three hosts (FOCUS="sig-apps" SKIP="Serial" HOSTS=1 SUITE=e2e.test IMAGES=FILE), as root
 	$(SUDO) $(BARQUE) dev --dir $(CONFORMANCE)/cluster --fresh --hosts $(HOSTS) --agents $(NODES) --disable ingress --base-port 27443 \
-	  --run 'xargs $(BARQUE) dev load <$(CONFORMANCE)/images && NODES=$(NODES) python3 tests/tools/conformance.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)" "$(SKIP)"'
+	  --run 'cat $(IMAGE_LISTS) | xargs -r $(BARQUE) dev load && SUITE=$(SUITE) NODES=$(NODES) python3 tests/tools/conformance.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)" "$(SKIP)"'
 
 commands: build ## Run Kubernetes' own tests of kubectl against a cluster without nodes (FOCUS="apply|diff")
 	@$(call need,curl file jq openssl)

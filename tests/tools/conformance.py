@@ -14,11 +14,14 @@ registry has to be reached: the test server is built from source, the small web
 servers are busybox. FOCUS and SKIP are regular expressions over names of tests;
 without FOCUS all run, four at a time as far as they can run beside others.
 The environment variable NODES is the number of the cluster's nodes (default 2).
+SUITE is the path of another e2e.test, one that uses Ginkgo 2. Then nothing is
+built, and no failure is expected.
 
-Needs root, Docker, and Debian's golang-1.19-go, debootstrap and busybox-static.
+Building needs root, Docker, and Debian's golang-1.19-go, debootstrap and busybox-static.
 The exit code is 1 when a test fails that is not expected to.
 """
 
+import functools
 import hashlib
 import os
 import pathlib
@@ -165,10 +168,8 @@ class Suite:
 
     def run(self, kubeconfig: str, focus: str, skip: str) -> dict[str, str | None]:
         """What failed, by the names of tests; nothing for those that passed."""
-        report = self.directory / "report"
-        subprocess.run(["rm", "-rf", report], check=True)
-        options = {"kubeconfig": kubeconfig, "provider": "skeleton", "report-dir": report, "disable-log-dump": "true", "num-nodes": os.environ.get("NODES", "2")}
-        arguments = [f"{self.directory}/e2e.test", "--", *(f"-{name}={value}" for name, value in options.items())]
+        report, flags = new_report(self.directory, kubeconfig)
+        arguments = [f"{self.directory}/e2e.test", "--", *flags]
         serial, conformance = r"\[Serial\]", r"\[Conformance\]"
         if focus:
             runs = [(1, focus, skip)]
@@ -186,6 +187,40 @@ class Suite:
                     failure = case.find("failure")
                     outcomes[case.get("name", "")] = None if failure is None else (failure.text or "failed")
         return outcomes
+
+
+def new_report(directory: pathlib.Path, kubeconfig: str) -> tuple[pathlib.Path, list[str]]:
+    """Removes the last report. Returns the directory of the next, and the flags of e2e.test."""
+    report = directory / "report"
+    subprocess.run(["rm", "-rf", report], check=True)
+    options = {"kubeconfig": kubeconfig, "provider": "skeleton", "report-dir": report, "disable-log-dump": "true", "num-nodes": os.environ.get("NODES", "2")}
+    return report, [f"-{name}={value}" for name, value in options.items()]
+
+
+def run_supplied(program: pathlib.Path, directory: pathlib.Path, kubeconfig: str, focus: str, skip: str) -> dict[str, str | None]:
+    """Like Suite.run, for the user's e2e.test. Ginkgo 2 itself keeps serial tests apart."""
+    report, flags = new_report(directory, os.path.abspath(kubeconfig))
+    # Ginkgo's default timeout, one hour, is for the whole suite.
+    selection = ["no-color", "timeout=24h", "focus=" + (focus or r"\[Conformance\]"), *([f"skip={skip}"] if skip else [])]
+    ginkgo = program.with_name("ginkgo")
+    if ginkgo.is_file() and not focus:
+        command = [ginkgo, "-procs=4", *(f"-{flag}" for flag in selection), program, "--"]
+    else:
+        command = [program, *(f"-ginkgo.{flag}" for flag in selection)]
+    with open(directory / "log", "wb") as log:
+        code = subprocess.run([*command, *flags], stdout=log, stderr=log).returncode
+    outcomes: dict[str, str | None] = {}
+    for path in report.glob("junit_*.xml"):
+        for case in xml.etree.ElementTree.parse(path).iter("testcase"):
+            name = case.get("name", "")
+            # A panic or an interruption is an error. Setup steps are listed too, without "[It]".
+            if problems := case.findall("failure") + case.findall("error"):
+                outcomes[name] = (problems[0].text or "").strip().partition("\n")[0] or "failed"
+            elif name.startswith("[It]") and case.find("skipped") is None:
+                outcomes.setdefault(name, None)
+    if code != 0 and not any(outcomes.values()):
+        sys.exit(f"{command[0]} exited with {code}; the log is {directory}/log")
+    return outcomes
 
 
 def busybox(root: pathlib.Path) -> pathlib.Path:
@@ -215,17 +250,24 @@ def main() -> None:
     directory, kubeconfig = pathlib.Path(sys.argv[1]).absolute(), sys.argv[2]
     focus, skip = (sys.argv[3:] + ["", ""])[:2]
     directory.mkdir(parents=True, exist_ok=True)
-    suite = Suite(directory)
-    suite.fetch()
-    suite.build()
-    suite.images()
+    if supplied := os.environ.get("SUITE"):
+        program = pathlib.Path(supplied).absolute()
+        if not (program.is_file() and os.access(program, os.X_OK)):
+            sys.exit(f"SUITE must be the path of e2e.test: {program} is not an executable file")
+        run, expected = functools.partial(run_supplied, program, directory), {}
+    else:
+        suite = Suite(directory)
+        suite.fetch()
+        suite.build()
+        suite.images()
+        run, expected = suite.run, EXPECTED
     if kubeconfig == "--prepare":
         return
-    outcomes = suite.run(kubeconfig, focus, skip)
+    outcomes = run(kubeconfig, focus, skip)
     surprises = 0
     for name, failure in sorted(outcomes.items()):
         if failure is not None:
-            reason = next((why for pattern, why in EXPECTED.items() if re.search(pattern, name)), None)
+            reason = next((why for pattern, why in expected.items() if re.search(pattern, name)), None)
             surprises += reason is None
             print(f"FAILED {name}\n    {reason or failure.strip().splitlines()[-1][:300]}")
     passed = sum(failure is None for failure in outcomes.values())
