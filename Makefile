@@ -79,7 +79,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -137,7 +137,10 @@ book: ## Build the manual as a website with search, and check its links (BOOK=di
 	$(call conda,$(MDBOOK),mdbook=$(MDBOOK_VERSION),$(MDBOOK_PREFIX),mdBook $(MDBOOK_VERSION): MDBOOK=PROGRAM)
 	@python3 -B tests/tools/book.py $(MDBOOK) "$(BOOK)"
 
-dev: build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
+dev-check:
+	@sh tests/tools/dev-check.sh $(findstring --agents,$(ARGS))
+
+dev: dev-check build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
 	@image=$${BARQUE_INGRESS_IMAGE:-$$(sh tests/tools/traefik-image.sh --existing)}; \
 	  exec env $${image:+BARQUE_INGRESS_IMAGE=$$image} $(BARQUE) dev $(ARGS)
 

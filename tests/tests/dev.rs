@@ -1,11 +1,14 @@
 //! `barque dev`: the first thing a newcomer starts.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use barque_tests::docker::{self, IMAGE};
 use barque_tests::kubeconfig::Kubeconfig;
 use barque_tests::kubectl::{self, Kubectl};
+use barque_tests::ports::PortRange;
 use barque_tests::{Cluster, Options, eventually, process, skip_unless, wait};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -43,7 +46,7 @@ async fn it_says_what_runs_and_keeps_its_state() {
         let line = process::command_line(pid).unwrap();
         let program = if role == "agent" { " agent " } else { " server " };
         assert!(line.contains(program), "{} runs {line}", member["name"]);
-        assert!(std::path::Path::new(member["data_dir"].as_str().unwrap()).is_dir(), "{member}");
+        assert!(Path::new(member["data_dir"].as_str().unwrap()).is_dir(), "{member}");
         if role != "agent" {
             for shown in [member["name"].as_str().unwrap(), member["url"].as_str().unwrap(), &pid.to_string()] {
                 assert!(out.contains(shown), "{shown} is not shown:\n{out}");
@@ -206,7 +209,7 @@ async fn duties_can_be_switched_off() {
     .await;
 }
 
-/// Ctrl-C removes the containers, and the next start brings them back. Keeps
+/// Ctrl-C and SIGKILL remove the containers, and the next start brings them back. Keeps
 /// out containers that nobody owns any more.
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_removes_the_containers() {
@@ -233,14 +236,19 @@ async fn stopping_removes_the_containers() {
     assert!(left.is_empty(), "{left:?}");
     cluster.launch().await;
     cluster.await_nodes(1).await;
-    eventually("the Pod runs again, in a new container", || async {
+    let ids = eventually("the Pod runs again, in a new container", || async {
         let object: Value = serde_json::from_str(&k.ok("get pod stays -o json").await).unwrap();
         let now = docker::container_ids(&object);
         let found = docker::inspect(now.iter().map(String::as_str)).await;
         let running = found.len() == 1 && found.values().all(|container| container.state == "running");
-        if running && now != ids { Ok(()) } else { Err(object["status"].to_string()) }
+        if running && now != ids { Ok(now) } else { Err(object["status"].to_string()) }
     })
     .await;
+    assert!(process::signal(cluster.dev_pid(), Signal::SIGKILL));
+    let cleaner = std::fs::read_to_string(cluster.dir().join("cleanup/pid")).unwrap().trim().parse().unwrap();
+    eventually("the cleanup ends", || async { if process::alive(cleaner) { Err("it runs") } else { Ok(()) } }).await;
+    let left = docker::inspect(ids.iter().map(String::as_str)).await;
+    assert!(left.is_empty(), "{left:?}");
 }
 
 /// Keeps out a `--fresh` that takes the directory of a failed start for someone else's.
@@ -255,4 +263,37 @@ async fn a_failed_start_can_be_repeated() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains("unknown field `nonsense`"), "{error}");
     }
+}
+
+/// Starts one master with `--fresh` or another flag, and returns the error.
+async fn failed_start(dir: &Path, ports: &PortRange, flag: &str) -> String {
+    let mut command = Command::new(process::barque());
+    command
+        .args(["dev", "--masters=1", "--agents=0", flag, "--base-port", &ports.base().to_string(), "--dir"])
+        .arg(dir);
+    let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+    assert!(!output.status.success());
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Keeps out a silent wait, and a `--fresh` that deletes a cluster although it cannot start one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_taken_port_is_named_before_anything_changes() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
+    for offset in 0..3 {
+        let address = format!("127.0.0.1:{}", ports.base() + offset);
+        let _taken = std::net::TcpListener::bind(&address).unwrap();
+        let error = failed_start(dir.path(), &ports, "--fresh").await;
+        assert!(error.contains(&address) && error.contains("--base-port"), "{error}");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+}
+
+/// Keeps out waiting for a member that has exited.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_exits_fails_the_start_with_its_error() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("m1/pid")).unwrap();
+    let error = failed_start(dir.path(), &PortRange::reserve(), "--run=true").await;
+    assert!(error.contains("m1 exited") && error.contains("m1/pid"), "{error}");
 }

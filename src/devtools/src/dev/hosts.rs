@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::args::DevArgs;
 use super::{DevError, remembered};
 
-const FILE: &str = "hosts.json";
+pub const FILE: &str = "hosts.json";
 
 /// What decides the hosts' addresses, which certificates and the Raft membership name.
 #[derive(Serialize, Deserialize)]

@@ -34,7 +34,7 @@ const ENCRYPTION_KEYS: &str = "encryption.keys";
 const API_PORT: u16 = 6443;
 const CLUSTER_PORT: u16 = 6444;
 
-const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Which program a member is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +103,7 @@ pub struct Layout {
 }
 
 /// The cluster's directory, as an absolute path.
-fn directory(args: &DevArgs) -> Result<PathBuf, DevError> {
+pub fn directory(args: &DevArgs) -> Result<PathBuf, DevError> {
     std::path::absolute(&args.dir).map_err(|source| DevError::Directory { path: args.dir.clone(), source })
 }
 
@@ -330,7 +330,7 @@ fn clear(dir: &Path) -> Result<(), DevError> {
     // The CA goes last: after a failure the directory is still recognized as a cluster's.
     let pki = dir.join("pki");
     let mut all = entries.iter().filter(|path| **path != pki).chain([&pki]);
-    all.try_for_each(|path| barque_mounts::remove_tree(path)).map_err(failed)
+    all.try_for_each(|path| super::removal::remove(path)).map_err(failed)
 }
 
 #[allow(clippy::too_many_arguments, reason = "all of them describe one master")]

@@ -2,6 +2,7 @@
 //! that run in production, as child processes, and keeps an eye on them.
 
 pub mod args;
+mod cleanup;
 mod control;
 mod exposure;
 mod host_commands;
@@ -12,11 +13,13 @@ mod observe;
 mod partial;
 mod pod_network;
 mod power;
+mod preflight;
 mod process;
 mod proxy;
 mod remembered;
+mod removal;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -180,12 +183,21 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         Some(DevAction::Unplug { names, dir }) => return control::unplug(dir, names).await,
         Some(DevAction::Plug { names, dir }) => return control::plug(dir, names).await,
     }
+    let dir = layout::directory(&args)?;
+    if std::env::var_os(cleanup::VARIABLE).is_some() {
+        return Box::pin(cleanup::run(&dir)).await;
+    }
     let world = World::system();
     hosts::check(&args)?;
     let on_hosts = args.hosts.is_some();
-    let with_docker = args.agents() > 0 && (on_hosts || barque_agent::docker_available(DOCKER_SOCKET).await);
-    let containers_reach =
-        if with_docker && !on_hosts { barque_agent::docker_host_address(DOCKER_SOCKET).await } else { None };
+    let with_docker = args.agents() > 0 && (on_hosts || preflight::has_docker().await?);
+    let local_docker = with_docker && !on_hosts;
+    let containers_reach = if local_docker { barque_agent::docker_host_address(DOCKER_SOCKET).await } else { None };
+    cleanup::wait(&dir).await?;
+    preflight::check(&args, &dir, with_docker, containers_reach)?;
+    if args.fresh && local_docker {
+        Box::pin(cleanup::before_fresh(&dir)).await?;
+    }
     let _held = Layout::claim(&args)?;
     let (layout, network) = Layout::prepare(&args, with_docker, containers_reach, world.now())?;
     let (layout, network) = (Arc::new(layout), network.map(Arc::new));
@@ -196,6 +208,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     let observer = Arc::new(Observer::new(Arc::clone(&layout), Arc::clone(&processes))?);
     let proxy = proxy::listen(layout.proxy, observer.serving()).await?;
     let control = control::listen(Arc::clone(&layout), Arc::clone(&processes), network.clone())?;
+    let cleaner = local_docker.then(|| cleanup::spawn(&dir)).transpose()?;
     let outcome = async {
         {
             let mut processes = processes.lock().await;
@@ -227,6 +240,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         () = power::reboot_after_resets(&layout, &processes) => Ok(()),
         _ = interrupts.recv() => Ok(()),
         _ = terminations.recv() => Ok(()),
+        result = hangup() => result,
     };
     outln!("barque dev: stopping");
     proxy.abort();
@@ -237,7 +251,23 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         // Others may hold it for another moment.
         network.remove();
     }
+    if let Some(mut cleaner) = cleaner {
+        // It may have been killed already.
+        let _ = cleaner.kill().await;
+    }
     result
+}
+
+/// Waits until the terminal is closed. Under `nohup`, which a handler would override, it waits for ever.
+async fn hangup() -> Result<(), DevError> {
+    let status = barque_process::files::read_text(Path::new("/proc/self/status"))?;
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    // SIGHUP is the lowest bit.
+    if ignored.is_some_and(|mask| mask & 1 == 1) {
+        return std::future::pending().await;
+    }
+    signal(SignalKind::hangup()).map_err(DevError::Signals)?.recv().await;
+    Ok(())
 }
 
 /// Runs the command that the cluster was started for; without one the cluster
@@ -255,6 +285,9 @@ async fn wait_until_ready(observer: &Observer, layout: &Layout, patience: Durati
     let deadline = Instant::now() + patience;
     loop {
         observer.look().await;
+        if let Some(dead) = observer.seen().iter().find(|member| member.pid.is_none()) {
+            return Err(process::exited(&dead.name, &dead.data_dir));
+        }
         let missing = observer.missing().await;
         match missing {
             None => return Ok(()),
@@ -273,12 +306,6 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
         outln!("{:<8} {:<9} {:<24} {pid:>8}", seen.name, seen.role, seen.url);
     }
     out!("\n");
-    if args.agents() > 0 && !with_docker {
-        outln!(
-            "There is no Docker engine at {DOCKER_SOCKET}: the {} node(s) are simulated, no container really runs.",
-            args.agents()
-        );
-    }
     if !layout.hosts.is_empty() {
         introduce_hosts(layout);
     } else if with_docker && !pod_network::may_change_rules() {
@@ -301,6 +328,16 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
     out!("\n");
     layout.exposure.introduce(!layout.hosts.is_empty());
     outln!("Ctrl-C stops everything and removes the containers; the state stays in {}.", layout.dir.display());
+    // Last, where it is not overlooked.
+    if args.agents() > 0 && !with_docker {
+        outln!(
+            "There is no Docker engine at {DOCKER_SOCKET}: the {} node(s) are simulated, no container really runs.",
+            args.agents()
+        );
+        outln!("Pods will show as Running but serve nothing. For real ones, install or start Docker and pass --fresh.");
+    } else if args.simulated_nodes > 0 {
+        outln!("The sim-* nodes are simulated: their Pods show as Running but serve nothing.");
+    }
     outln!("barque dev: ready");
 }
 

@@ -153,9 +153,6 @@ impl Observer {
     /// is.
     pub async fn missing(&self) -> Option<String> {
         let seen = self.seen();
-        if let Some(dead) = seen.iter().find(|m| m.pid.is_none()) {
-            return Some(format!("{} is not running", dead.name));
-        }
         if !seen.iter().any(|m| m.role == "leader") {
             return Some("there is no leader".to_owned());
         }

@@ -22,7 +22,9 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 /// Output of a member, in its data directory.
 pub const LOG_FILE: &str = "output.log";
 /// Pause between looks at a stopping process.
-const POLL: Duration = Duration::from_millis(50);
+pub const POLL: Duration = Duration::from_millis(50);
+/// Lines of its log that are shown when a member fails to start.
+const LOG_TAIL: usize = 5;
 
 /// The running members.
 #[derive(Default)]
@@ -128,11 +130,20 @@ impl Processes {
     }
 }
 
+/// The error for a member that exited before the cluster was ready.
+pub fn exited(name: &str, data_dir: &Path) -> DevError {
+    let path = data_dir.join(LOG_FILE);
+    let log = std::fs::read_to_string(&path).unwrap_or_else(|error| format!("(unreadable: {error})"));
+    let lines: Vec<&str> = log.lines().collect();
+    let tail = lines[lines.len().saturating_sub(LOG_TAIL)..].join("\n");
+    DevError::Refused(format!("{name} exited before the cluster was ready; {} ends with:\n{tail}", path.display()))
+}
+
 fn is_alive(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
-fn signal(pid: u32, signal: Signal) {
+pub fn signal(pid: u32, signal: Signal) {
     if let Ok(pid) = i32::try_from(pid) {
         // It may have ended by itself.
         let _ = kill(Pid::from_raw(pid), signal);

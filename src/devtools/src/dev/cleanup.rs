@@ -1,0 +1,88 @@
+//! Removes what a killed `barque dev` leaves on the machine's Docker engine.
+//!
+//! SIGKILL cannot be handled, so a second process reads a pipe from `barque dev`, and cleans up
+//! when that closes. An orderly stop kills this process instead.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use barque_process::pidfile::{self, PidFile};
+use barque_process::run::SpawnUnbounded as _;
+use barque_process::{errln, files};
+use nix::sys::signal::Signal;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
+
+use super::{DOCKER_SOCKET, DevError, hosts, process};
+
+/// Makes `barque dev` the cleanup process. It is no subcommand, because `DevAction` is released.
+pub const VARIABLE: &str = "BARQUE_DEV_CLEANUP";
+/// Holds the pid file of the cleanup process.
+const DIRECTORY: &str = "cleanup";
+const EXIT_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Starts the cleanup process, which acts once the result is dropped.
+pub fn spawn(dir: &Path) -> Result<Child, DevError> {
+    let failed = |source| DevError::Start { name: "the cleanup process".to_owned(), source };
+    let mut command = Command::new(barque_process::program::path().map_err(failed)?);
+    command.args(["dev", "--dir"]).arg(dir).env(VARIABLE, "1").process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn_unbounded().map_err(failed)
+}
+
+/// The body of the cleanup process.
+pub async fn run(dir: &Path) -> Result<(), DevError> {
+    let _held = PidFile::take(&dir.join(DIRECTORY))?;
+    // Nothing is ever written, so this returns when the pipe closes.
+    let _ = tokio::io::stdin().read_u8().await;
+    sweep(dir).await
+}
+
+/// Waits for the cleanup after an earlier start, which would remove this start's containers too.
+pub async fn wait(dir: &Path) -> Result<(), DevError> {
+    if pidfile::running(dir).is_some() { Ok(()) } else { wait_for_exit(&dir.join(DIRECTORY)).await }
+}
+
+/// Removes the containers of a cluster that `--fresh` is about to delete. A power cut, for one, leaves some.
+pub async fn before_fresh(dir: &Path) -> Result<(), DevError> {
+    // Hosts have their own engines, and their pid files do not hold this machine's PIDs.
+    if !dir.join("pki/ca.crt").exists() || dir.join(hosts::FILE).exists() {
+        return Ok(());
+    }
+    let _held = PidFile::take(dir)?;
+    sweep(dir).await
+}
+
+async fn sweep(dir: &Path) -> Result<(), DevError> {
+    let failed = |source| DevError::Directory { path: dir.to_owned(), source };
+    let cluster_id = barque_pki::cluster_id(&files::read_text(&dir.join("pki/ca.crt"))?);
+    let mut members: Vec<PathBuf> = std::fs::read_dir(dir).map_err(failed)?.flatten().map(|it| it.path()).collect();
+    let is_agent = |path: &Path| path.join("agent.yaml").exists();
+    members.retain(|path| !path.is_symlink() && (is_agent(path) || path.join("server.yaml").exists()));
+    for member in &members {
+        if let Some(pid) = pidfile::running(member) {
+            process::signal(pid, Signal::SIGKILL);
+            wait_for_exit(member).await?;
+        }
+    }
+    if let Err(error) = barque_agent::remove_cluster_containers_at(DOCKER_SOCKET, &cluster_id).await {
+        errln!("the cluster's containers could not be removed: {error}");
+    }
+    for agent in members.iter().filter(|path| is_agent(path)) {
+        barque_agent::services::dns::stop(agent);
+        barque_agent::docker::volumes::unmount_all(agent).map_err(failed)?;
+    }
+    Ok(())
+}
+
+async fn wait_for_exit(dir: &Path) -> Result<(), DevError> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    while let Some(pid) = pidfile::running(dir) {
+        if Instant::now() > deadline {
+            return Err(pidfile::PidFileError::InUse { path: dir.to_owned(), pid: pid.to_string() }.into());
+        }
+        sleep(process::POLL).await;
+    }
+    Ok(())
+}
