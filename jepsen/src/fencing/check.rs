@@ -24,7 +24,15 @@ pub struct HostState {
 
 /// `replaced` says whether another container took over while the fault lasted. `after` is the
 /// state after the repair, or why the cluster did not become healthy.
-pub fn check(fault: Scenario, before: &State, replaced: bool, after: &Result<State, String>) -> Vec<Violation> {
+pub fn check(
+    fault: Scenario,
+    on_ceph: bool,
+    before: &State,
+    replaced: bool,
+    after: &Result<State, String>,
+) -> Vec<Violation> {
+    // A host that reaches no Ceph cannot unmount, so only its reset stops the writer.
+    let loses_storage = on_ceph && fault.expected() == Expected::Replaced;
     let mut found = Vec::new();
     let mut report = |kind: &'static str, detail: String| {
         found.push(violation(kind, format!("{} with the writer on {}: {detail}", fault.name(), before.writer.node)));
@@ -39,7 +47,7 @@ pub fn check(fault: Scenario, before: &State, replaced: bool, after: &Result<Sta
                 report("needless-fence", format!("{} gave way to {}", before.writer, after.writer));
             }
             for (old, new) in before.hosts.iter().zip(&after.hosts) {
-                let spared = fault.spares_host() || old.name != before.writer.node;
+                let spared = (fault.spares_host() && !loses_storage) || old.name != before.writer.node;
                 if spared && new.resets != old.resets {
                     report("needless-reset", format!("the watchdog reset {}", old.name));
                 } else if spared && new.bystander != old.bystander {
@@ -64,7 +72,7 @@ mod tests {
     }
 
     fn kinds(fault: Scenario, replaced: bool, change: impl FnOnce(&mut State)) -> Vec<&'static str> {
-        check(fault, &state(|_| ()), replaced, &Ok(state(change))).iter().map(|found| found.kind).collect()
+        check(fault, false, &state(|_| ()), replaced, &Ok(state(change))).iter().map(|found| found.kind).collect()
     }
 
     #[test]
@@ -88,8 +96,18 @@ mod tests {
     }
 
     #[test]
+    fn on_ceph_a_partition_may_reset_only_the_writers_host() {
+        for (fault, host, violations) in
+            [(Scenario::Partition, 0, 0), (Scenario::Partition, 1, 1), (Scenario::QuorumLoss, 0, 1)]
+        {
+            let after = Ok(state(|state| state.hosts[host].resets = 1));
+            assert_eq!(check(fault, true, &state(|_| ()), true, &after).len(), violations);
+        }
+    }
+
+    #[test]
     fn a_cluster_that_stays_unhealthy_is_a_violation() {
-        let found = check(Scenario::QuorumLoss, &state(|_| ()), false, &Err("h2 is not ready".to_owned()));
+        let found = check(Scenario::QuorumLoss, false, &state(|_| ()), false, &Err("h2 is not ready".to_owned()));
         assert_eq!(found[0].detail, "quorum-loss with the writer on h1: after the repair, h2 is not ready");
     }
 }

@@ -202,7 +202,7 @@ async fn round(
         sleep(STEADY).await;
         after = workload.settle(plan.recovery).await?;
     }
-    summary.violations.extend(check::check(fault, &before, replaced, &after));
+    summary.violations.extend(check::check(fault, plan.ceph, &before, replaced, &after));
     if replaced && let Some((ceph, client)) = client {
         summary.violations.extend(ceph.check_blocklisted(&client).await?);
     }
