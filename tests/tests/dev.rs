@@ -297,3 +297,28 @@ async fn a_member_that_exits_fails_the_start_with_its_error() {
     let error = failed_start(dir.path(), &PortRange::reserve(), "--run=true").await;
     assert!(error.contains("m1 exited") && error.contains("m1/pid"), "{error}");
 }
+
+/// Keeps out processes and network namespaces that outlive `barque dev`.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_signal_leaves_the_command_or_the_network_behind() {
+    skip_unless!(nix::unistd::geteuid().is_root(), "root");
+    for signal in ["TERM", "KILL"] {
+        let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
+        let script = format!("exec >child 2>&1; ip netns >namespaces; sleep 600 & echo $!; kill -{signal} $PPID; wait");
+        let mut command = Command::new(process::barque());
+        command.args(["dev", "--dir=cluster", "--masters=1", "--agents=0", "--isolated", "--run", &script]);
+        command.args(["--base-port", &ports.base().to_string()]).current_dir(dir.path());
+        let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+        assert_eq!(output.status.success(), signal == "TERM", "{output:?}");
+        let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+        for file in ["child", "cluster/m1/pid", "cluster/cleanup/pid"] {
+            let pid = read(file).lines().last().unwrap().parse().unwrap();
+            eventually("the process ends", || async { if process::alive(pid) { Err(file) } else { Ok(()) } }).await;
+        }
+        let network: Value = serde_json::from_str(&read("cluster/network.json")).unwrap();
+        for member in ["m1", "hub"] {
+            let name = format!("bj{}-{member}", network["tag"].as_str().unwrap());
+            assert!(read("namespaces").contains(&name) && !Path::new("/run/netns").join(&name).exists(), "{name}");
+        }
+    }
+}

@@ -95,6 +95,11 @@ impl Network {
         network.set_up()
     }
 
+    /// Removes what is left of the network that an earlier process had.
+    pub fn remove_earlier((tag, subnet): (&str, u8), members: &[String]) {
+        drop(Self { tag: tag.to_owned(), subnet, members: members.to_vec() });
+    }
+
     /// What [`Network::build_again`] wants to know.
     #[must_use]
     pub fn identity(&self) -> (&str, u8) {

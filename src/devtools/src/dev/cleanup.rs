@@ -1,4 +1,4 @@
-//! Removes what a killed `barque dev` leaves on the machine's Docker engine.
+//! Removes what a killed `barque dev` leaves: containers, rules, mounts, network namespaces and processes.
 //!
 //! SIGKILL cannot be handled, so a second process reads a pipe from `barque dev`, and cleans up
 //! when that closes. An orderly stop kills this process instead.
@@ -11,11 +11,12 @@ use barque_process::pidfile::{self, PidFile};
 use barque_process::run::SpawnUnbounded as _;
 use barque_process::{errln, files};
 use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-use super::{DOCKER_SOCKET, DevError, hosts, process};
+use super::{DOCKER_SOCKET, DevError, hosts, network, process, user_command};
 
 /// Makes `barque dev` the cleanup process. It is no subcommand, because `DevAction` is released.
 pub const VARIABLE: &str = "BARQUE_DEV_CLEANUP";
@@ -23,20 +24,30 @@ pub const VARIABLE: &str = "BARQUE_DEV_CLEANUP";
 const DIRECTORY: &str = "cleanup";
 const EXIT_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// The value of [`VARIABLE`]: what the cleanup process cannot read from the directory.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Scope {
+    pub local_docker: bool,
+    pub run_id: u64,
+}
+
 /// Starts the cleanup process, which acts once the result is dropped.
-pub fn spawn(dir: &Path) -> Result<Child, DevError> {
+pub fn spawn(dir: &Path, scope: Scope) -> Result<Child, DevError> {
     let failed = |source| DevError::Start { name: "the cleanup process".to_owned(), source };
     let mut command = Command::new(barque_process::program::path().map_err(failed)?);
-    command.args(["dev", "--dir"]).arg(dir).env(VARIABLE, "1").process_group(0);
+    command.args(["dev", "--dir"]).arg(dir).env(VARIABLE, serde_json::json!(scope).to_string()).process_group(0);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn_unbounded().map_err(failed)
 }
 
 /// The body of the cleanup process.
-pub async fn run(dir: &Path) -> Result<(), DevError> {
+pub async fn run(dir: &Path, scope: &str) -> Result<(), DevError> {
+    let scope: Scope =
+        serde_json::from_str(scope).map_err(|error| DevError::Refused(format!("{VARIABLE}: {error}")))?;
     let _held = PidFile::take(&dir.join(DIRECTORY))?;
     // Nothing is ever written, so this returns when the pipe closes.
     let _ = tokio::io::stdin().read_u8().await;
-    sweep(dir).await
+    user_command::terminate(scope.run_id);
+    sweep(dir, scope.local_docker).await
 }
 
 /// Waits for the cleanup after an earlier start, which would remove this start's containers too.
@@ -45,18 +56,20 @@ pub async fn wait(dir: &Path) -> Result<(), DevError> {
 }
 
 /// Removes the containers of a cluster that `--fresh` is about to delete. A power cut, for one, leaves some.
-pub async fn before_fresh(dir: &Path) -> Result<(), DevError> {
-    // Hosts have their own engines, and their pid files do not hold this machine's PIDs.
-    if !dir.join("pki/ca.crt").exists() || dir.join(hosts::FILE).exists() {
+pub async fn before_fresh(dir: &Path, local_docker: bool) -> Result<(), DevError> {
+    if !dir.join("pki/ca.crt").exists() {
         return Ok(());
     }
     let _held = PidFile::take(dir)?;
-    sweep(dir).await
+    sweep(dir, local_docker).await
 }
 
-async fn sweep(dir: &Path) -> Result<(), DevError> {
+async fn sweep(dir: &Path, local_docker: bool) -> Result<(), DevError> {
+    // Hosts end with `barque dev`, and their pid files do not hold this machine's PIDs.
+    if dir.join(hosts::FILE).exists() {
+        return Ok(());
+    }
     let failed = |source| DevError::Directory { path: dir.to_owned(), source };
-    let cluster_id = barque_pki::cluster_id(&files::read_text(&dir.join("pki/ca.crt"))?);
     let mut members: Vec<PathBuf> = std::fs::read_dir(dir).map_err(failed)?.flatten().map(|it| it.path()).collect();
     let is_agent = |path: &Path| path.join("agent.yaml").exists();
     members.retain(|path| !path.is_symlink() && (is_agent(path) || path.join("server.yaml").exists()));
@@ -66,6 +79,15 @@ async fn sweep(dir: &Path) -> Result<(), DevError> {
             wait_for_exit(member).await?;
         }
     }
+    let masters = members.iter().filter(|path| !is_agent(path));
+    let masters: Vec<String> = masters.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect();
+    if let Err(error) = network::remove(dir, &masters) {
+        errln!("the cluster's network namespaces could not be removed: {error}");
+    }
+    if !local_docker {
+        return Ok(());
+    }
+    let cluster_id = barque_pki::cluster_id(&files::read_text(&dir.join("pki/ca.crt"))?);
     if let Err(error) = barque_agent::remove_cluster_containers_at(DOCKER_SOCKET, &cluster_id).await {
         errln!("the cluster's containers could not be removed: {error}");
     }

@@ -18,6 +18,7 @@ mod process;
 mod proxy;
 mod remembered;
 mod removal;
+mod user_command;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +31,6 @@ use barque_config::ConfigError;
 use barque_pki::PkiError;
 use barque_process::files::FileError;
 use barque_process::pidfile::PidFileError;
-use barque_process::run::SpawnUnbounded as _;
 use barque_process::{errln, out, outln};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
@@ -184,8 +184,8 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         Some(DevAction::Plug { names, dir }) => return control::plug(dir, names).await,
     }
     let dir = layout::directory(&args)?;
-    if std::env::var_os(cleanup::VARIABLE).is_some() {
-        return Box::pin(cleanup::run(&dir)).await;
+    if let Ok(scope) = std::env::var(cleanup::VARIABLE) {
+        return Box::pin(cleanup::run(&dir, &scope)).await;
     }
     let world = World::system();
     hosts::check(&args)?;
@@ -195,8 +195,8 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     let containers_reach = if local_docker { barque_agent::docker_host_address(DOCKER_SOCKET).await } else { None };
     cleanup::wait(&dir).await?;
     preflight::check(&args, &dir, with_docker, containers_reach)?;
-    if args.fresh && local_docker {
-        Box::pin(cleanup::before_fresh(&dir)).await?;
+    if args.fresh {
+        Box::pin(cleanup::before_fresh(&dir, local_docker)).await?;
     }
     let _held = Layout::claim(&args)?;
     let (layout, network) = Layout::prepare(&args, with_docker, containers_reach, world.now())?;
@@ -208,7 +208,9 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     let observer = Arc::new(Observer::new(Arc::clone(&layout), Arc::clone(&processes))?);
     let proxy = proxy::listen(layout.proxy, observer.serving()).await?;
     let control = control::listen(Arc::clone(&layout), Arc::clone(&processes), network.clone())?;
-    let cleaner = local_docker.then(|| cleanup::spawn(&dir)).transpose()?;
+    let run_id: u64 = rand::random();
+    let needs_cleaner = local_docker || args.isolated || args.run.is_some();
+    let cleaner = needs_cleaner.then(|| cleanup::spawn(&dir, cleanup::Scope { local_docker, run_id })).transpose()?;
     let outcome = async {
         {
             let mut processes = processes.lock().await;
@@ -232,7 +234,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         };
         tokio::select! {
             () = watching => Ok(()),
-            ended = purpose(args.run.as_deref(), &layout) => ended,
+            ended = user_command::run(args.run.as_deref(), run_id, &layout) => ended,
         }
     };
     let result: Result<(), DevError> = tokio::select! {
@@ -246,6 +248,9 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     proxy.abort();
     control.abort();
     stop(&layout, &processes).await;
+    if args.run.is_some() {
+        user_command::terminate(run_id);
+    }
     observer.look().await;
     if let Some(network) = network {
         // Others may hold it for another moment.
@@ -268,17 +273,6 @@ async fn hangup() -> Result<(), DevError> {
     }
     signal(SignalKind::hangup()).map_err(DevError::Signals)?.recv().await;
     Ok(())
-}
-
-/// Runs the command that the cluster was started for; without one the cluster
-/// goes on for ever.
-async fn purpose(command: Option<&str>, layout: &Layout) -> Result<(), DevError> {
-    let Some(line) = command else { return std::future::pending().await };
-    let mut shell = tokio::process::Command::new("sh");
-    shell.args(["-c", line]).env("KUBECONFIG", &layout.kubeconfig).env("BARQUE_DEV_DIR", &layout.dir);
-    let failed = |source| DevError::Start { name: "sh".to_owned(), source };
-    let status = shell.kill_on_drop(true).spawn_unbounded().map_err(failed)?.wait().await.map_err(failed)?;
-    if status.success() { Ok(()) } else { Err(DevError::Command { line: line.to_owned(), status }) }
 }
 
 async fn wait_until_ready(observer: &Observer, layout: &Layout, patience: Duration) -> Result<(), DevError> {
@@ -329,6 +323,9 @@ fn introduce(args: &DevArgs, layout: &Layout, observer: &Observer, with_docker: 
     layout.exposure.introduce(!layout.hosts.is_empty());
     outln!("Ctrl-C stops everything and removes the containers; the state stays in {}.", layout.dir.display());
     // Last, where it is not overlooked.
+    if args.agents() > 0 && layout.hosts.is_empty() && preflight::docker_host_differs() {
+        outln!("DOCKER_HOST is not used: nodes need a Docker engine that runs as root, at {DOCKER_SOCKET}.");
+    }
     if args.agents() > 0 && !with_docker {
         outln!(
             "There is no Docker engine at {DOCKER_SOCKET}: the {} node(s) are simulated, no container really runs.",

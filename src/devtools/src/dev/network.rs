@@ -8,7 +8,7 @@ use barque_chaos::network::Network;
 use barque_process::files;
 use serde::{Deserialize, Serialize};
 
-use super::DevError;
+use super::{DevError, remembered};
 
 /// What is remembered, in a file of this name.
 const FILE: &str = "network.json";
@@ -25,10 +25,7 @@ struct Remembered {
 /// Without root or `ip`, or when the cluster in the directory had none.
 pub fn build(dir: &Path, masters: &[String]) -> Result<Network, DevError> {
     let path = dir.join(FILE);
-    if path.exists() {
-        let text = files::read_text(&path)?;
-        let refused = |error: serde_json::Error| DevError::Refused(format!("{}: {error}", path.display()));
-        let known: Remembered = serde_json::from_str(&text).map_err(refused)?;
+    if let Some(known) = remembered::read::<Remembered>(&path)? {
         return Ok(Network::build_again((&known.tag, known.subnet), masters)?);
     }
     if masters.iter().any(|name| dir.join(name).join("pki").exists()) {
@@ -41,4 +38,12 @@ pub fn build(dir: &Path, masters: &[String]) -> Result<Network, DevError> {
     let text = serde_json::to_vec(&Remembered { tag: tag.to_owned(), subnet }).expect("plain data");
     files::write(&path, &text)?;
     Ok(network)
+}
+
+/// Removes the network of a killed `barque dev`, if it had one.
+pub fn remove(dir: &Path, masters: &[String]) -> Result<(), DevError> {
+    if let Some(known) = remembered::read::<Remembered>(&dir.join(FILE))? {
+        Network::remove_earlier((&known.tag, known.subnet), masters);
+    }
+    Ok(())
 }

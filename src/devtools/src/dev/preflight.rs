@@ -57,6 +57,12 @@ pub async fn has_docker() -> Result<bool, DevError> {
     }
 }
 
+/// Whether `DOCKER_HOST` names another engine, such as a rootless or a remote one.
+pub fn docker_host_differs() -> bool {
+    let same = ["", "unix:///var/run/docker.sock", "unix:///run/docker.sock"];
+    std::env::var("DOCKER_HOST").is_ok_and(|host| !same.contains(&host.as_str()))
+}
+
 /// Checks the directory, the configuration and the ports.
 pub fn check(args: &DevArgs, dir: &Path, with_docker: bool, containers_reach: Option<IpAddr>) -> Result<(), DevError> {
     if let Some(pid) = pidfile::running(dir) {
