@@ -27,7 +27,7 @@ pub struct RequestArgs {
     /// Field manager of the applied fields. The default does not conflict with kubectl apply.
     #[arg(long, default_value = "kubectl", value_name = "NAME")]
     pub(super) field_manager: String,
-    /// Name of the release [default: the Compose project, else the release that has these objects, else the alphabetically first file or directory].
+    /// Name of the release. Without this flag, manifests stay in the release that has their objects; a new release takes the default, with paths in alphabetical order [default: the Compose project's, or that of the first file or directory].
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = release_name)]
     release: Option<(Option<String>, String)>,
     /// Delete the release's objects that the files no longer have, except those that hold data.
