@@ -98,6 +98,8 @@ async fn it_says_what_runs_and_keeps_its_state() {
     let pids: Vec<_> = cluster.members().iter().filter_map(|member| member.pid).collect();
     cluster.stop().await;
     assert!(pids.iter().all(|pid| !process::alive(*pid)), "somebody still runs");
+    let error = failed_start(&cluster.dir(), &PortRange::reserve(), "--run=true").await;
+    assert!(error.contains("created with --masters 3"), "one of three has no quorum: {error}");
     cluster.launch().await;
     let found = cluster.client().get(&format!("{CONFIGMAPS}/kept")).await.unwrap().expect(200).json();
     assert_eq!(found, kept);
@@ -295,7 +297,7 @@ async fn a_member_that_exits_fails_the_start_with_its_error() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(dir.path().join("m1/pid")).unwrap();
     let error = failed_start(dir.path(), &PortRange::reserve(), "--run=true").await;
-    assert!(error.contains("m1 exited") && error.contains("m1/pid"), "{error}");
+    assert!(error.contains("m1 exited") && error.contains("exit status: 1") && error.contains("m1/pid"), "{error}");
 }
 
 /// Keeps out processes and network namespaces that outlive `barque dev`.

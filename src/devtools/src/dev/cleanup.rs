@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use barque_process::pidfile::{self, PidFile};
 use barque_process::run::SpawnUnbounded as _;
-use barque_process::{errln, files};
+use barque_process::{errln, errors, files};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
@@ -88,14 +88,20 @@ async fn sweep(dir: &Path, local_docker: bool) -> Result<(), DevError> {
         return Ok(());
     }
     let cluster_id = barque_pki::cluster_id(&files::read_text(&dir.join("pki/ca.crt"))?);
-    if let Err(error) = barque_agent::remove_cluster_containers_at(DOCKER_SOCKET, &cluster_id).await {
-        errln!("the cluster's containers could not be removed: {error}");
-    }
+    remove_containers(DOCKER_SOCKET, &cluster_id).await;
     for agent in members.iter().filter(|path| is_agent(path)) {
         barque_agent::services::dns::stop(agent);
         barque_agent::docker::volumes::unmount_all(agent).map_err(failed)?;
     }
     Ok(())
+}
+
+/// Removes a cluster's containers and Service rules, or says how to do that later.
+pub async fn remove_containers(socket: &str, cluster_id: &str) {
+    if let Err(error) = barque_agent::remove_cluster_containers_at(socket, cluster_id).await {
+        errln!("the cluster's containers could not be removed: {}", errors::chain(&error));
+        errln!("To remove them, start and stop this cluster again once Docker works.");
+    }
 }
 
 async fn wait_for_exit(dir: &Path) -> Result<(), DevError> {

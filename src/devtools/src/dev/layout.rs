@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use super::exposure::Exposure;
 use super::hosts::{self, DevHost};
 use super::pod_network::PodNetwork;
+use super::remembered::{VOTERS_FILE, Voters};
 use super::{DevError, network};
 use crate::dev::args::DevArgs;
 
@@ -144,6 +145,10 @@ impl Layout {
         let defaults = *overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
         let directory = dir.join("pki");
         let authority = Authority::open_or_create(&directory, now)?;
+        if is_new {
+            let voters = Voters { masters: args.masters, witnesses: args.witnesses };
+            super::remembered::write(&dir.join(VOTERS_FILE), &voters)?;
+        }
         let keys = directory.join(ENCRYPTION_KEYS);
         if !keys.exists() {
             files::write_secret(&keys, barque_raft::KeyRing::new_line().as_bytes())?;

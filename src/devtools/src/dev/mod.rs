@@ -224,7 +224,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
                 }
             }
         }
-        wait_until_ready(&observer, &layout, READY_TIMEOUT + READY_PER_NODE * args.simulated_nodes).await?;
+        wait_until_ready(&observer, &layout, &processes, READY_TIMEOUT + READY_PER_NODE * args.simulated_nodes).await?;
         introduce(&args, &layout, &observer, with_docker);
         let watching = async {
             loop {
@@ -275,12 +275,17 @@ async fn hangup() -> Result<(), DevError> {
     Ok(())
 }
 
-async fn wait_until_ready(observer: &Observer, layout: &Layout, patience: Duration) -> Result<(), DevError> {
+async fn wait_until_ready(
+    observer: &Observer,
+    layout: &Layout,
+    processes: &Mutex<Processes>,
+    patience: Duration,
+) -> Result<(), DevError> {
     let deadline = Instant::now() + patience;
     loop {
         observer.look().await;
         if let Some(dead) = observer.seen().iter().find(|member| member.pid.is_none()) {
-            return Err(process::exited(&dead.name, &dead.data_dir));
+            return Err(processes.lock().await.exited(&dead.name, &dead.data_dir));
         }
         let missing = observer.missing().await;
         match missing {
@@ -382,11 +387,7 @@ async fn stop(layout: &Layout, processes: &Mutex<Processes>) {
         let _ = barque_agent::services::proxy::remove(&layout.cluster_id).await;
     }
     for socket in engines {
-        if let Err(error) =
-            barque_agent::remove_cluster_containers_at(&socket.to_string_lossy(), &layout.cluster_id).await
-        {
-            errln!("the cluster's containers could not be removed: {error}");
-        }
+        cleanup::remove_containers(&socket.to_string_lossy(), &layout.cluster_id).await;
     }
     for agent in of(Program::Agent) {
         if let Err(error) = barque_agent::docker::volumes::unmount_all(&agent.data_dir) {

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::args::DevArgs;
 use super::layout::LOOPBACK;
+use super::remembered::{self, VOTERS_FILE, Voters};
 use super::{DOCKER_SOCKET, DevError};
 
 /// The first request may have to start a socket-activated engine.
@@ -34,6 +35,11 @@ enum Refusal {
     WasSimulated,
     #[error("this cluster ran on Docker, but there is no {DOCKER_SOCKET} now. Start Docker; otherwise {START_OVER}")]
     WasOnDocker,
+    #[error(
+        "this cluster was created with --masters {masters} --witnesses {witnesses}: start it the same way, \
+         or pass --fresh to delete it"
+    )]
+    OtherVoters { masters: u16, witnesses: u16 },
     #[error("cannot listen on {0}: {1}; free the port, or choose other ports with --base-port")]
     Port(SocketAddr, io::Error),
 }
@@ -76,6 +82,14 @@ pub fn check(args: &DevArgs, dir: &Path, with_docker: bool, containers_reach: Op
             (Some(false), false) => return Err(Refusal::WasOnDocker.into()),
             _ => {}
         }
+    }
+    // Further masters would never join, and fewer voters than a quorum elect no leader.
+    if !args.fresh
+        && !remembered::is_new(dir)
+        && let Some(Voters { masters, witnesses }) = remembered::read(&dir.join(VOTERS_FILE))?
+        && (args.masters > masters || (args.masters + args.witnesses) * 2 <= masters.saturating_add(witnesses))
+    {
+        return Err(Refusal::OtherVoters { masters, witnesses }.into());
     }
     let probe = |ip: IpAddr, offset: u16| -> Result<(), DevError> {
         let port = args.base_port.checked_add(offset).ok_or(DevError::Ports { base: args.base_port })?;

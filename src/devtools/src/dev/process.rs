@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::fs::OpenOptions;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use barque_process::pidfile::{self, PARENT_VARIABLE};
@@ -32,6 +32,8 @@ pub struct Processes {
     children: HashMap<String, Child>,
     /// The machine's PIDs of members on hosts. Their pid files hold the hosts' PIDs.
     hosted: HashMap<String, u32>,
+    /// How each child last ended.
+    exits: HashMap<String, ExitStatus>,
 }
 
 impl Processes {
@@ -108,7 +110,27 @@ impl Processes {
 
     /// Collects children that have ended, so that none stays a zombie.
     pub fn reap(&mut self) {
-        self.children.retain(|_, child| matches!(child.try_wait(), Ok(None)));
+        self.children.retain(|name, child| {
+            let state = child.try_wait();
+            if let Ok(Some(status)) = state {
+                self.exits.insert(name.clone(), status);
+            }
+            matches!(state, Ok(None))
+        });
+    }
+
+    /// The error for a member that exited before the cluster was ready.
+    pub fn exited(&mut self, name: &str, data_dir: &Path) -> DevError {
+        self.reap();
+        let status = self.exits.get(name).map(|status| format!(", with {status}")).unwrap_or_default();
+        let path = data_dir.join(LOG_FILE);
+        let log = std::fs::read_to_string(&path).unwrap_or_else(|error| format!("(unreadable: {error})"));
+        let lines: Vec<&str> = log.lines().collect();
+        let tail = match &lines[lines.len().saturating_sub(LOG_TAIL)..] {
+            [] => "is empty".to_owned(),
+            last => format!("ends with:\n{}", last.join("\n")),
+        };
+        DevError::Refused(format!("{name} exited before the cluster was ready{status}; {} {tail}", path.display()))
     }
 
     /// Stops members: SIGTERM to all, then SIGKILL to those that stay. Either
@@ -128,15 +150,6 @@ impl Processes {
         }
         self.reap();
     }
-}
-
-/// The error for a member that exited before the cluster was ready.
-pub fn exited(name: &str, data_dir: &Path) -> DevError {
-    let path = data_dir.join(LOG_FILE);
-    let log = std::fs::read_to_string(&path).unwrap_or_else(|error| format!("(unreadable: {error})"));
-    let lines: Vec<&str> = log.lines().collect();
-    let tail = lines[lines.len().saturating_sub(LOG_TAIL)..].join("\n");
-    DevError::Refused(format!("{name} exited before the cluster was ready; {} ends with:\n{tail}", path.display()))
 }
 
 fn is_alive(pid: u32) -> bool {

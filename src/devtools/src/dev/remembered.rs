@@ -4,10 +4,20 @@ use std::path::Path;
 
 use barque_config::Defaults;
 use barque_process::files;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::DevError;
+
+/// Holds [`Voters`]. Clusters of 0.3.0 and earlier lack it.
+pub const VOTERS_FILE: &str = "voters.json";
+
+/// The voters with which the cluster was created.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Voters {
+    pub masters: u16,
+    pub witnesses: u16,
+}
 
 /// Whether no cluster has been configured in the directory yet.
 pub fn is_new(dir: &Path) -> bool {
