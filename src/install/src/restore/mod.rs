@@ -98,7 +98,7 @@ pub async fn write(
     write_for(restore, PlanOptions::default(), identity, place, server, node_ca, false).await
 }
 
-/// As [`write`], with options for the plan, on a machine that has no node.
+/// As [`write()`], with options for the plan, on a machine that has no node.
 pub async fn write_with_plan(
     restore: &Restore,
     plan: PlanOptions,
