@@ -324,3 +324,32 @@ async fn no_signal_leaves_the_command_or_the_network_behind() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_is_killed_leaves_no_half_built_network() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    skip_unless!(nix::unistd::geteuid().is_root(), "root");
+    let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
+    // An `ip` that kills its caller once the master has a namespace.
+    let script = r#"#!/bin/sh
+PATH=${PATH#*:}
+ip "$@" || exit
+case "$*" in "netns add "*-m1) printf %s "${3%-m1}" >prefix; kill -KILL $PPID ;; esac
+"#;
+    std::fs::write(dir.path().join("ip"), script).unwrap();
+    std::fs::set_permissions(dir.path().join("ip"), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mut command = Command::new(process::barque());
+    command.args(["dev", "--dir=cluster", "--masters=1", "--agents=0", "--isolated", "--run=true"]);
+    command.args(["--base-port", &ports.base().to_string()]).current_dir(dir.path());
+    command.env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap()));
+    let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+    assert_eq!(output.status.code(), None, "{output:?}");
+    let prefix = std::fs::read_to_string(dir.path().join("prefix")).unwrap();
+    for path in
+        [format!("/run/netns/{prefix}-m1"), format!("/run/netns/{prefix}-hub"), format!("/sys/class/net/{prefix}")]
+    {
+        let path = path.as_str();
+        eventually("it is removed", || async { if Path::new(path).exists() { Err(path) } else { Ok(()) } }).await;
+    }
+}

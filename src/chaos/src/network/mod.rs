@@ -70,6 +70,15 @@ impl Network {
     /// # Errors
     /// Without root or `ip`, or when no subnet is free.
     pub fn build(members: &[String]) -> Result<Self, NetworkError> {
+        let (tag, subnet) = Self::unused_identity()?;
+        Self { tag, subnet, members: members.to_vec() }.set_up()
+    }
+
+    /// An identity for [`Network::build_again`], which a caller can record before anything is built.
+    ///
+    /// # Errors
+    /// Without `ip`, or when no subnet is free.
+    pub fn unused_identity() -> Result<(String, u8), NetworkError> {
         let tag = format!("{:05x}", rand::random::<u32>() & 0xf_ffff);
         let taken = run("ip", &["-4", "-o", "address"])?;
         // Who builds at the same time is to choose another one.
@@ -78,7 +87,7 @@ impl Network {
             .map(|step| ((first + step) % 250 + 1) as u8)
             .find(|subnet| !is_taken(*subnet, &taken))
             .ok_or_else(|| NetworkError("no subnet of 10.213.0.0/16 is free".to_owned()))?;
-        Self { tag, subnet, members: members.to_vec() }.set_up()
+        Ok((tag, subnet))
     }
 
     /// Builds the network that an earlier process had, with the same addresses.
@@ -96,8 +105,16 @@ impl Network {
     }
 
     /// Removes what is left of the network that an earlier process had.
-    pub fn remove_earlier((tag, subnet): (&str, u8), members: &[String]) {
-        drop(Self { tag: tag.to_owned(), subnet, members: members.to_vec() });
+    ///
+    /// # Errors
+    /// When the namespaces cannot be listed.
+    pub fn remove_earlier((tag, subnet): (&str, u8)) -> Result<(), NetworkError> {
+        let mut network = Self { tag: tag.to_owned(), subnet, members: Vec::new() };
+        let (prefix, listed) = (network.space(""), run("ip", &["netns", "list"])?);
+        let names = listed.split_whitespace().filter_map(|name| name.strip_prefix(&prefix));
+        network.members = names.filter(|name| *name != "hub").map(str::to_owned).collect();
+        drop(network);
+        Ok(())
     }
 
     /// What [`Network::build_again`] wants to know.

@@ -16,12 +16,11 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
+use super::layout::CLEANUP_DIRECTORY;
 use super::{DOCKER_SOCKET, DevError, hosts, network, process, user_command};
 
 /// Makes `barque dev` the cleanup process. It is no subcommand, because `DevAction` is released.
 pub const VARIABLE: &str = "BARQUE_DEV_CLEANUP";
-/// Holds the pid file of the cleanup process.
-const DIRECTORY: &str = "cleanup";
 const EXIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The value of [`VARIABLE`]: what the cleanup process cannot read from the directory.
@@ -43,7 +42,7 @@ pub fn spawn(dir: &Path, scope: Scope) -> Result<Child, DevError> {
 pub async fn run(dir: &Path, scope: &str) -> Result<(), DevError> {
     let scope: Scope =
         serde_json::from_str(scope).map_err(|error| DevError::Refused(format!("{VARIABLE}: {error}")))?;
-    let _held = PidFile::take(&dir.join(DIRECTORY))?;
+    let _held = PidFile::take(&dir.join(CLEANUP_DIRECTORY))?;
     // Nothing is ever written, so this returns when the pipe closes.
     let _ = tokio::io::stdin().read_u8().await;
     user_command::terminate(scope.run_id);
@@ -52,7 +51,7 @@ pub async fn run(dir: &Path, scope: &str) -> Result<(), DevError> {
 
 /// Waits for the cleanup after an earlier start, which would remove this start's containers too.
 pub async fn wait(dir: &Path) -> Result<(), DevError> {
-    if pidfile::running(dir).is_some() { Ok(()) } else { wait_for_exit(&dir.join(DIRECTORY)).await }
+    if pidfile::running(dir).is_some() { Ok(()) } else { wait_for_exit(&dir.join(CLEANUP_DIRECTORY)).await }
 }
 
 /// Removes the containers of a cluster that `--fresh` is about to delete. A power cut, for one, leaves some.
@@ -79,9 +78,7 @@ async fn sweep(dir: &Path, local_docker: bool) -> Result<(), DevError> {
             wait_for_exit(member).await?;
         }
     }
-    let masters = members.iter().filter(|path| !is_agent(path));
-    let masters: Vec<String> = masters.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect();
-    if let Err(error) = network::remove(dir, &masters) {
+    if let Err(error) = network::remove(dir) {
         errln!("the cluster's network namespaces could not be removed: {error}");
     }
     if !local_docker {

@@ -28,6 +28,9 @@ use super::remembered::{VOTERS_FILE, Voters};
 use super::{DevError, network};
 use crate::dev::args::DevArgs;
 
+/// Holds the pid file of the cleanup process.
+pub const CLEANUP_DIRECTORY: &str = "cleanup";
+
 /// File with the keys of what masters store.
 const ENCRYPTION_KEYS: &str = "encryption.keys";
 
@@ -317,8 +320,9 @@ fn groups<'a>(prefix: &str, count: u32, zones: &'a [String]) -> Vec<(String, u32
 /// Removes what an earlier cluster left, and nothing else.
 fn clear(dir: &Path) -> Result<(), DevError> {
     let failed = |source| DevError::Directory { path: dir.to_owned(), source };
-    // A start that failed early, as on a bad `--config`, leaves only its pid file.
-    if std::fs::read_dir(dir).map_err(failed)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "pid")) {
+    // A start that failed early, as on a bad `--config`, leaves only its pid files.
+    let holds_pid = |entry: std::fs::DirEntry| entry.file_name() == "pid" || entry.file_name() == CLEANUP_DIRECTORY;
+    if std::fs::read_dir(dir).map_err(failed)?.all(|entry| entry.is_ok_and(holds_pid)) {
         return Ok(());
     }
     if !dir.join("pki").join("ca.crt").exists() {

@@ -20,6 +20,7 @@ mod remembered;
 mod removal;
 mod user_command;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,7 +188,6 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     if let Ok(scope) = std::env::var(cleanup::VARIABLE) {
         return Box::pin(cleanup::run(&dir, &scope)).await;
     }
-    let world = World::system();
     hosts::check(&args)?;
     let on_hosts = args.hosts.is_some();
     let with_docker = args.agents() > 0 && (on_hosts || preflight::has_docker().await?);
@@ -199,7 +199,25 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
         Box::pin(cleanup::before_fresh(&dir, local_docker)).await?;
     }
     let _held = Layout::claim(&args)?;
-    let (layout, network) = Layout::prepare(&args, with_docker, containers_reach, world.now())?;
+    let run_id: u64 = rand::random();
+    let needs_cleaner = local_docker || args.isolated || args.run.is_some();
+    let cleaner = needs_cleaner.then(|| cleanup::spawn(&dir, cleanup::Scope { local_docker, run_id })).transpose()?;
+    let result = Box::pin(run_cluster(&args, with_docker, containers_reach, run_id)).await;
+    if let Some(mut cleaner) = cleaner {
+        // It may have been killed already.
+        let _ = cleaner.kill().await;
+    }
+    result
+}
+
+/// Starts the cluster, and stops it on a signal or at the end of `--run`.
+async fn run_cluster(
+    args: &DevArgs,
+    with_docker: bool,
+    containers_reach: Option<IpAddr>,
+    run_id: u64,
+) -> Result<(), DevError> {
+    let (layout, network) = Layout::prepare(args, with_docker, containers_reach, World::system().now())?;
     let (layout, network) = (Arc::new(layout), network.map(Arc::new));
     let mut interrupts = signal(SignalKind::interrupt()).map_err(DevError::Signals)?;
     let mut terminations = signal(SignalKind::terminate()).map_err(DevError::Signals)?;
@@ -208,9 +226,6 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     let observer = Arc::new(Observer::new(Arc::clone(&layout), Arc::clone(&processes))?);
     let proxy = proxy::listen(layout.proxy, observer.serving()).await?;
     let control = control::listen(Arc::clone(&layout), Arc::clone(&processes), network.clone())?;
-    let run_id: u64 = rand::random();
-    let needs_cleaner = local_docker || args.isolated || args.run.is_some();
-    let cleaner = needs_cleaner.then(|| cleanup::spawn(&dir, cleanup::Scope { local_docker, run_id })).transpose()?;
     let outcome = async {
         {
             let mut processes = processes.lock().await;
@@ -225,7 +240,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
             }
         }
         wait_until_ready(&observer, &layout, &processes, READY_TIMEOUT + READY_PER_NODE * args.simulated_nodes).await?;
-        introduce(&args, &layout, &observer, with_docker);
+        introduce(args, &layout, &observer, with_docker);
         let watching = async {
             loop {
                 observer.look().await;
@@ -255,10 +270,6 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     if let Some(network) = network {
         // Others may hold it for another moment.
         network.remove();
-    }
-    if let Some(mut cleaner) = cleaner {
-        // It may have been killed already.
-        let _ = cleaner.kill().await;
     }
     result
 }

@@ -5,7 +5,6 @@
 use std::path::Path;
 
 use barque_chaos::network::Network;
-use barque_process::files;
 use serde::{Deserialize, Serialize};
 
 use super::{DevError, remembered};
@@ -33,17 +32,20 @@ pub fn build(dir: &Path, masters: &[String]) -> Result<Network, DevError> {
             format!("the cluster in {} was not isolated before: use another directory, or --fresh", dir.display());
         return Err(DevError::Refused(text));
     }
-    let network = Network::build(masters)?;
-    let (tag, subnet) = network.identity();
-    let text = serde_json::to_vec(&Remembered { tag: tag.to_owned(), subnet }).expect("plain data");
-    files::write(&path, &text)?;
-    Ok(network)
+    // Recorded first, so that the cleanup process finds a half-built network.
+    let (tag, subnet) = Network::unused_identity()?;
+    remembered::write(&path, &Remembered { tag: tag.clone(), subnet })?;
+    let network = Network::build_again((&tag, subnet), masters);
+    if network.is_err() {
+        std::fs::remove_file(&path).map_err(|source| DevError::Directory { path, source })?;
+    }
+    Ok(network?)
 }
 
 /// Removes the network of a killed `barque dev`, if it had one.
-pub fn remove(dir: &Path, masters: &[String]) -> Result<(), DevError> {
+pub fn remove(dir: &Path) -> Result<(), DevError> {
     if let Some(known) = remembered::read::<Remembered>(&dir.join(FILE))? {
-        Network::remove_earlier((&known.tag, known.subnet), masters);
+        Network::remove_earlier((&known.tag, known.subnet))?;
     }
     Ok(())
 }
