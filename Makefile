@@ -79,7 +79,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -204,10 +204,11 @@ test-rest: clients previous ## Fetch all tools, build the last release, and run 
 test-long: clients postgresql-image build ## Run the four long tests that CI leaves out, among them the tutorial
 	$(call nextest,-E '$(LONG_TESTS)')
 
-test-all: ## Run all tests: test, test-rest and test-long
+# The long tests mostly wait, so they run beside the others.
+test-all: ## Run all tests: those of test, test-rest and test-long
 	$(MAKE) test
-	$(MAKE) test-rest
-	$(MAKE) test-long
+	$(MAKE) postgresql-image
+	$(MAKE) test-rest LONG_TESTS='none()'
 
 test-clusters: clients postgresql-image build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
@@ -264,8 +265,10 @@ deny: ## Check the dependencies' licenses and sources, and that no further crate
 	cargo fetch --locked
 	$(DENY) --offline check --hide-inclusion-graph licenses bans sources
 
-check: lint deny ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q
+rustdoc: packages ## Build the Rust docs, and report the broken links of all crates
+	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --keep-going -q
+
+check: lint deny rustdoc ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
 	$(MAKE) test-all
 
 fix: ## Format, and apply clippy's fixes
