@@ -53,7 +53,7 @@ pub struct Restore {
     pub id: String,
     /// How far it has come.
     pub phase: Phase,
-    /// The [repository](repository) that has the backup. Without one, the volume is created empty.
+    /// The [repository] that has the backup. Without one, the volume is created empty.
     pub repository: String,
     /// The backup's id. Without one, the leader chooses.
     #[serde(default, skip_serializing_if = "Option::is_none")]

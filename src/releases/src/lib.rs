@@ -1,5 +1,5 @@
 //! The leader's controller that watches rollouts and undoes those that fail: `revisions.rs` for
-//! [releases](barque_apiserver::pipeline::releases), and `workloads.rs` for annotated workloads.
+//! [releases], and `workloads.rs` for annotated workloads.
 //!
 //! Everything that decides is in the store, except how long a rollout has been healthy: a new
 //! leader starts that again.
