@@ -98,7 +98,7 @@ pub fn delete(resource: &'static str, record: &Record) -> Write {
     delete_with(resource, record, DeleteOptions::default())
 }
 
-/// Deletes an object with the given options.
+/// Deletes exactly the object of a record (by uid), with further options.
 pub fn delete_with(resource: &'static str, record: &Record, options: DeleteOptions) -> Write {
     let options = DeleteOptions { uid: Some(record.uid().to_owned()), ..options };
     write_to(resource, record, WriteKind::Delete(options))
