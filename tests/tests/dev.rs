@@ -1,6 +1,8 @@
 //! `barque dev`: the first thing a newcomer starts.
 
 use std::collections::BTreeSet;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use barque_tests::docker::{self, IMAGE};
@@ -291,6 +293,22 @@ async fn a_taken_port_is_named_before_anything_changes() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn isolation_without_root_is_refused_before_anything_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
+    // Another user may have no access to the program's directory.
+    let program = std::fs::File::open(process::barque()).unwrap();
+    let mut command = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()));
+    command.args(["dev", "--agents=0", "--isolated", "--fresh", "--dir"]).arg(dir.path());
+    if nix::unistd::geteuid().is_root() {
+        command.uid(65_534);
+    }
+    let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("--isolated needs root"), "{output:?}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
 /// Keeps out waiting for a member that has exited.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_exits_fails_the_start_with_its_error() {
@@ -327,8 +345,6 @@ async fn no_signal_leaves_the_command_or_the_network_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_that_is_killed_leaves_no_half_built_network() {
-    use std::os::unix::fs::PermissionsExt as _;
-
     skip_unless!(nix::unistd::geteuid().is_root(), "root");
     let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
     // An `ip` that kills its caller once the master has a namespace.

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_config::Overlay;
-use barque_process::files;
 use barque_process::pidfile::{self, PidFileError};
+use barque_process::{files, inherited};
 use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
@@ -40,6 +40,10 @@ enum Refusal {
          or pass --fresh to delete it"
     )]
     OtherVoters { masters: u16, witnesses: u16 },
+    #[error("cannot create network namespaces for the masters: --isolated needs root, so run it with sudo")]
+    IsolatedWithoutRoot,
+    #[error("cannot create network namespaces for the masters: --isolated needs `ip`, so install iproute2")]
+    IsolatedWithoutIp,
     #[error("cannot listen on {0}: {1}; free the port, or choose other ports with --base-port")]
     Port(SocketAddr, io::Error),
 }
@@ -69,10 +73,16 @@ pub fn docker_host_differs() -> bool {
     std::env::var("DOCKER_HOST").is_ok_and(|host| !same.contains(&host.as_str()))
 }
 
-/// Checks the directory, the configuration and the ports.
+/// Checks the directory, what `--isolated` needs, the configuration and the ports.
 pub fn check(args: &DevArgs, dir: &Path, with_docker: bool, containers_reach: Option<IpAddr>) -> Result<(), DevError> {
     if let Some(pid) = pidfile::running(dir) {
         return Err(PidFileError::InUse { path: dir.to_owned(), pid: pid.to_string() }.into());
+    }
+    if args.isolated && !nix::unistd::geteuid().is_root() {
+        return Err(Refusal::IsolatedWithoutRoot.into());
+    }
+    if args.isolated && !inherited::has_program("ip") {
+        return Err(Refusal::IsolatedWithoutIp.into());
     }
     // A pipe can be read only once.
     args.config.as_deref().filter(|path| path.is_file() || !path.exists()).map(Overlay::read_extended).transpose()?;
