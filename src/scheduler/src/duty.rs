@@ -4,22 +4,23 @@
 
 mod mirror;
 mod panics;
+mod status;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
 use barque_api::{Reason, StatusError};
 use barque_runtime::client::STALE_TERM;
 use barque_runtime::duty::is_undecided;
 use barque_runtime::events::{EventFilter, record_events_of};
 use barque_runtime::{
-    Duty, DutyContext, EventNote, EventSource, EventType, ObjectName, Record, Revision, View, Write, WriteKind,
+    Duty, DutyContext, EventNote, EventSource, EventType, ObjectName, Revision, View, Write, WriteKind,
 };
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -40,6 +41,7 @@ use crate::writes;
 
 use mirror::Mirror;
 use panics::Planning;
+use status::{Attempt, Kind, Room, Scheduled, Update, Updates};
 
 /// How the scheduler works.
 #[derive(Debug, Clone)]
@@ -149,32 +151,10 @@ async fn record(context: &DutyContext, filter: &EventFilter, mut chunks: mpsc::R
 /// What a chunk of writes led to.
 enum Done {
     Bound(Vec<(Bind, Result<(), StatusError>)>),
-    Told(Vec<(ObjectName, Result<Arc<Record>, StatusError>)>),
-    ToldGroup(ObjectName, Result<(), StatusError>),
+    Told(Kind, Vec<(Attempt, Result<(), StatusError>)>),
     /// Room has been made for a Pod, or its claims have been seen to: those
     /// that were to get devices are named.
     Prepared(Arc<PodInfo>, Vec<ObjectName>, Result<(), StatusError>),
-}
-
-/// What shall be written on a Pod that waits.
-struct Notice {
-    pod: Arc<PodInfo>,
-    /// Reason and message of the condition, unless it stays as it is.
-    says: Option<(&'static str, String)>,
-    /// An event says the same.
-    event: bool,
-    room: Room,
-}
-
-/// What becomes of the room that is kept for a Pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Room {
-    /// It stays as it is.
-    AsIs,
-    /// It is given back.
-    GivenBack,
-    /// It is kept on this node.
-    On(Arc<str>),
 }
 
 struct Run<'a> {
@@ -192,12 +172,10 @@ struct Run<'a> {
     /// Of Pods whose bind is under way: when they were first seen, and when
     /// the plan began.
     began: HashMap<ObjectName, (Instant, Instant)>,
-    /// Waits for a free place in `in_flight`.
-    notices: Vec<Notice>,
-    /// What was last said about a Pod that still waits: uid, reason, message.
-    told: HashMap<ObjectName, (String, &'static str, String)>,
-    /// What was last said about a group of Pods.
-    told_groups: HashMap<ObjectName, (bool, String)>,
+    pod_updates: Updates,
+    group_updates: Updates,
+    /// The `FailedScheduling` events of this pass.
+    warnings: Vec<Note>,
     notes: mpsc::Sender<Vec<Note>>,
 }
 
@@ -214,9 +192,9 @@ impl<'a> Run<'a> {
             seen: [Revision::default(); ClusterState::RESOURCES.len()],
             in_flight: JoinSet::new(),
             began: HashMap::new(),
-            notices: Vec::new(),
-            told: HashMap::new(),
-            told_groups: HashMap::new(),
+            pod_updates: Updates::new(Kind::Pod),
+            group_updates: Updates::new(Kind::Group),
+            warnings: Vec::new(),
             notes,
         }
     }
@@ -234,6 +212,9 @@ impl<'a> Run<'a> {
             if self.context.token.is_revoked() {
                 return;
             }
+            while let Some(done) = self.in_flight.try_join_next() {
+                self.finish(done);
+            }
             if Instant::now() >= resync_at && self.in_flight.is_empty() {
                 resync_at = Instant::now() + self.options.resync;
                 self.read_everything();
@@ -250,12 +231,15 @@ impl<'a> Run<'a> {
             if self.queue.has_ready() && self.has_room() {
                 continue;
             }
-            let due = self.queue.next_due().map_or(resync_at, |due| due.min(resync_at));
+            // An overdue resync waits for the writes in flight.
+            let resync = self.in_flight.is_empty().then_some(resync_at);
+            let due = [resync, self.queue.next_due(), self.pod_updates.next_due(), self.group_updates.next_due()];
+            let due = due.into_iter().flatten().min();
             tokio::select! {
                 () = self.context.token.revoked() => return,
                 changed = revisions.changed() => if changed.is_err() { return },
                 Some(done) = self.in_flight.join_next() => self.finish(done),
-                () = tokio::time::sleep_until(due), if self.has_room() => {}
+                () = tokio::time::sleep_until(due.unwrap_or(resync_at)), if due.is_some() && self.has_room() => {}
             }
         }
     }
@@ -275,8 +259,6 @@ impl<'a> Run<'a> {
         self.state = state;
         self.seen = [revision; ClusterState::RESOURCES.len()];
         self.queue = PendingQueue::new(self.options.backoff.0, self.options.backoff.1);
-        self.told.clear();
-        self.told_groups.clear();
         let now = Instant::now();
         for change in self.state.waiting() {
             self.enqueue(change, now);
@@ -311,15 +293,26 @@ impl<'a> Run<'a> {
 
     fn enqueue(&mut self, change: PodChange, now: Instant) {
         match change {
-            PodChange::Pending(pod, changed) => self.queue.insert(&pod, changed, now),
+            PodChange::Pending(pod, changed) => {
+                // A change of the Pod must not release room whose nomination is still being written.
+                if let Some(Update { room: Room::On(node), .. }) = self.pod_updates.pending(&pod.name, &pod.uid) {
+                    self.state.nominate(&pod, node);
+                }
+                self.queue.insert(&pod, changed, now);
+            }
             PodChange::Gated(pod) => {
                 self.queue.remove(&pod.name);
-                let message = "Scheduling is blocked due to non-empty scheduling gates".to_owned();
-                self.notice(pod, "SchedulingGated", message, false, Room::AsIs);
+                // The gate's controller may have written a more precise message.
+                if pod.condition.as_ref().is_some_and(|it| it.status == "False") {
+                    self.pod_updates.cancel(&pod.name);
+                } else {
+                    let message = "Scheduling is blocked due to non-empty scheduling gates".to_owned();
+                    self.notice(&pod, "SchedulingGated", message, false, Room::AsIs);
+                }
             }
             PodChange::Settled(name) => {
                 self.queue.remove(&name);
-                self.told.remove(&name);
+                self.pod_updates.cancel(&name);
             }
         }
     }
@@ -358,7 +351,7 @@ impl<'a> Run<'a> {
         self.tell_failed_groups(&failures);
         for (pod, failure) in failures {
             METRICS.attempt(Outcome::Unschedulable, took);
-            self.failed(pod, &failure, now);
+            self.failed(&pod, &failure, now);
         }
         for preemption in preemptions {
             METRICS.attempt(Outcome::Unschedulable, took);
@@ -372,6 +365,7 @@ impl<'a> Run<'a> {
             let since = self.queue.since(&bind.pod.name).unwrap_or(started);
             self.began.insert(bind.pod.name.clone(), (since, started));
             self.queue.remove(&bind.pod.name);
+            self.pod_updates.cancel(&bind.pod.name);
             if !self.state.assume(&bind.pod, &bind.node) {
                 self.began.remove(&bind.pod.name);
                 continue;
@@ -420,37 +414,37 @@ impl<'a> Run<'a> {
 
     /// Says on groups why they do not run.
     fn tell_failed_groups(&mut self, failures: &[(Arc<PodInfo>, Arc<Failure>)]) {
-        let mut groups: HashMap<ObjectName, String> = HashMap::new();
+        let mut groups: BTreeMap<ObjectName, String> = BTreeMap::new();
         for (pod, failure) in failures {
-            if let Some((name, Some(group), _)) = self.state.group_of(pod)
+            if let Some((name, Some(group), members)) = self.state.group_of(pod)
                 && group.is_gang()
+                && members.is_none_or(|members| members.placed.len() < group.min_count.max(1))
             {
                 groups.entry(name).or_insert_with(|| failure.message());
             }
         }
         for (name, message) in groups {
-            self.tell_group(name, false, message);
+            self.tell_group(&name, false, message);
         }
     }
 
     /// Says on a group whether it runs, unless it has been said.
-    fn tell_group(&mut self, name: ObjectName, scheduled: bool, message: String) {
-        let news = (scheduled, message);
-        if self.told_groups.get(&name) == Some(&news) {
-            return;
+    fn tell_group(&mut self, name: &ObjectName, scheduled: bool, message: String) {
+        let snapshot = self.context.store.view().snapshot();
+        let Some(group) = snapshot.find(Kind::Group.resource(), &name.namespace, &name.name) else { return };
+        let (status, reason) = if scheduled { ("True", "Scheduled") } else { ("False", "Unschedulable") };
+        let is_stored = status::stored_condition(Kind::Group, group)
+            .is_some_and(|it| it.text("status") == status && it.text("message") == message);
+        if !is_stored || self.group_updates.pending(name, group.uid()).is_some() {
+            let condition = Some(Scheduled { status, reason, message, generation: None });
+            self.group_updates.push(name, Update { uid: group.uid().to_owned(), condition, room: Room::AsIs });
         }
-        self.told_groups.insert(name.clone(), news.clone());
-        let context = self.context.clone();
-        self.in_flight.spawn(async move {
-            let result = writes::tell_group(&context, SOURCE, &name, news.0, &news.1).await;
-            Done::ToldGroup(name, result)
-        });
     }
 
-    fn failed(&mut self, pod: Arc<PodInfo>, failure: &Failure, now: Instant) {
+    fn failed(&mut self, pod: &Arc<PodInfo>, failure: &Failure, now: Instant) {
         self.queue.park(&pod.name, failure.causes(), now);
         if failure.reasons.contains_key(&Rejection::DevicesElsewhere) {
-            self.release_devices(&pod);
+            self.release_devices(pod);
         }
         let message = failure.message();
         // Room that is of no use is given back.
@@ -462,12 +456,13 @@ impl<'a> Run<'a> {
     /// Makes room for a Pod, which waits until its victims are gone.
     fn preempt(&mut self, preemption: Preemption, now: Instant) {
         let Preemption { pod, node, victims, displaced, failure } = preemption;
-        self.queue.hold(&pod.name, Causes::NODES.and(Causes::ROOM), now);
         self.state.nominate(&pod, &node);
-        self.notice(Arc::clone(&pod), "Unschedulable", failure.message(), true, Room::On(Arc::clone(&node)));
+        self.notice(&pod, "Unschedulable", failure.message(), true, Room::On(Arc::clone(&node)));
         for pod in displaced {
-            self.notices.push(Notice { pod, says: None, event: false, room: Room::GivenBack });
+            self.update_pod(&pod, None, Room::GivenBack);
         }
+        // Last, so that the room of the displaced does not wake it before its victims are gone.
+        self.queue.hold(&pod.name, Causes::NODES.and(Causes::ROOM), now);
         if victims.is_empty() {
             return;
         }
@@ -491,10 +486,13 @@ impl<'a> Run<'a> {
         let Preparation { pod, node, steps } = preparation;
         self.queue.hold(&pod.name, Causes::ALL, now);
         let nominated = pod.nominated.as_deref() == Some(&*node);
-        if nominated && steps.is_empty() {
+        self.state.nominate(&pod, &node);
+        if !nominated || self.pod_updates.pending(&pod.name, &pod.uid).is_some() {
+            self.update_pod(&pod, None, Room::On(Arc::clone(&node)));
+        }
+        if steps.is_empty() {
             return;
         }
-        self.state.nominate(&pod, &node);
         self.state.storage_mut().assume(&pod.name, &steps, &node);
         let mut given = Vec::new();
         for step in &steps {
@@ -525,10 +523,11 @@ impl<'a> Run<'a> {
     }
 
     /// Remembers what is to be said about a Pod, unless it has been said.
-    fn notice(&mut self, pod: Arc<PodInfo>, reason: &'static str, message: String, event: bool, room: Room) {
+    fn notice(&mut self, pod: &PodInfo, reason: &'static str, message: String, event: bool, room: Room) {
         let stored = |c: &Condition| c.status == "False" && c.reason == reason && c.message == message;
-        let said = match self.told.get(&pod.name) {
-            Some((uid, r, m)) => *uid == pod.uid && *r == reason && *m == message,
+        let pending = self.pod_updates.pending(&pod.name, &pod.uid);
+        let said = match pending.and_then(|update| update.condition.as_ref()) {
+            Some(condition) => condition.reason == reason && condition.message == message,
             None => pod.condition.as_ref().is_some_and(stored),
         };
         let as_it_is = match &room {
@@ -536,30 +535,53 @@ impl<'a> Run<'a> {
             Room::GivenBack => pod.nominated.is_none(),
             Room::On(node) => pod.nominated.as_ref() == Some(node),
         };
-        if said && as_it_is {
+        if said && as_it_is && pending.is_none() {
             return;
         }
-        self.told.insert(pod.name.clone(), (pod.uid.clone(), reason, message.clone()));
-        self.notices.push(Notice { pod, says: Some((reason, message)), event: event && !said, room });
+        if event && !said {
+            self.warnings.push(note(&pod.scheduler, pod, EventType::Warning, "FailedScheduling", shortened(&message)));
+        }
+        let condition = Some(Scheduled { status: "False", reason, message, generation: pod.generation });
+        self.update_pod(pod, condition, room);
     }
 
-    /// Sends conditions and events off, as far as there is room.
+    fn update_pod(&mut self, pod: &PodInfo, condition: Option<Scheduled>, room: Room) {
+        // If the nomination was never stored, no change of the Pod will come to release its room.
+        if room == Room::GivenBack && self.state.clear_nomination(&pod.name) {
+            self.queue.wake(Causes::ROOM.and(Causes::PODS), Instant::now());
+        }
+        self.pod_updates.push(&pod.name, Update { uid: pod.uid.clone(), condition, room });
+    }
+
+    fn updates(&mut self, kind: Kind) -> &mut Updates {
+        match kind {
+            Kind::Pod => &mut self.pod_updates,
+            Kind::Group => &mut self.group_updates,
+        }
+    }
+
+    /// Sends events off, and conditions as far as there is room.
     fn tell(&mut self) {
-        while !self.notices.is_empty() && self.has_room() {
-            let count = self.notices.len().min(self.options.writes_per_chunk);
-            let chunk: Vec<_> = self.notices.drain(..count).collect();
-            let (context, sender) = (self.context.clone(), self.notes.clone());
-            self.in_flight.spawn(async move {
-                let now = format_time(context.world.now());
-                let writes = chunk.iter().map(|notice| status(notice, &now)).collect();
-                let results = context.client.write_all(context.token.term(), SOURCE, writes).await;
-                let events = chunk.iter().filter(|notice| notice.event).filter_map(|Notice { pod, says, .. }| {
-                    let (_, message) = says.as_ref()?;
-                    Some(note(&pod.scheduler, pod, EventType::Warning, "FailedScheduling", shortened(message)))
+        let max = self.options.writes_per_chunk;
+        while !self.warnings.is_empty() {
+            let count = self.warnings.len().min(max);
+            send_notes(&self.notes, self.warnings.drain(..count).collect());
+        }
+        let snapshot = self.context.store.view().snapshot();
+        for kind in [Kind::Group, Kind::Pod] {
+            while self.has_room() {
+                let chunk = self.updates(kind).take(&snapshot, max, Instant::now());
+                if chunk.is_empty() {
+                    break;
+                }
+                let context = self.context.clone();
+                self.in_flight.spawn(async move {
+                    let now = format_time(context.world.now());
+                    let writes = chunk.iter().map(|attempt| attempt.write(&now)).collect();
+                    let results = context.client.write_all(context.token.term(), SOURCE, writes).await;
+                    Done::Told(kind, chunk.into_iter().zip(results.into_iter().map(|it| it.map(drop))).collect())
                 });
-                send_notes(&sender, events.collect());
-                Done::Told(chunk.into_iter().map(|notice| notice.pod.name.clone()).zip(results).collect())
-            });
+            }
         }
     }
 
@@ -608,7 +630,7 @@ impl<'a> Run<'a> {
             Done::Bound(results) => {
                 let bound = results.iter().find(|(_, result)| result.is_ok());
                 if let Some(gang) = bound.and_then(|(bind, _)| bind.gang.clone()) {
-                    self.tell_group(gang, true, String::new());
+                    self.tell_group(&gang, true, String::new());
                 }
                 for (bind, result) in results {
                     if let Some((since, began)) = self.began.remove(&bind.pod.name) {
@@ -642,19 +664,12 @@ impl<'a> Run<'a> {
                     }
                 }
             }
-            Done::ToldGroup(name, result) => {
-                if let Err(error) = result {
-                    debug!(group = %name, %error, "cannot update the Pod's condition");
-                    self.told_groups.remove(&name);
-                }
-            }
-            Done::Told(results) => {
-                for (name, result) in results {
-                    if let Err(error) = result {
-                        debug!(pod = %name, %error, "cannot update the Pod's condition");
-                        // It is said again with the next attempt.
-                        self.told.remove(&name);
+            Done::Told(kind, results) => {
+                for (attempt, result) in results {
+                    if let Err(error) = &result {
+                        debug!(?kind, name = %attempt.name(), %error, "status update failed; will retry");
                     }
+                    self.updates(kind).finish(&attempt, result.is_err(), now);
                 }
             }
         }
@@ -671,7 +686,7 @@ impl<'a> Run<'a> {
             self.queue.pause(&pod, now);
             if is_refusal(error) {
                 let message = format!("running Bind plugin \"{}\": {error}", Plugin::DefaultBinder.name());
-                self.notice(pod, "SchedulerError", message, true, Room::GivenBack);
+                self.notice(&pod, "SchedulerError", message, true, Room::GivenBack);
             }
         }
         self.queue.wake(Causes::ROOM, now);
@@ -713,32 +728,4 @@ fn shortened(message: &str) -> String {
         return message.to_owned();
     }
     format!("{}{END}", &message[..message.floor_char_boundary(MAX_MESSAGE - END.len())])
-}
-
-/// The write that sets `PodScheduled` to False, and says where room is kept.
-fn status(notice: &Notice, now: &str) -> Write {
-    let pod = &notice.pod;
-    let mut status = json!({});
-    if let Some((reason, message)) = &notice.says {
-        let since = pod.condition.as_ref().filter(|c| c.status == "False").and_then(|c| c.since.as_deref());
-        let mut condition = json!({
-            "type": "PodScheduled", "status": "False", "reason": reason, "message": message,
-            "lastProbeTime": null, "lastTransitionTime": since.unwrap_or(now),
-        });
-        if let Some(generation) = pod.generation.filter(|generation| *generation > 0) {
-            condition["observedGeneration"] = json!(generation);
-        }
-        status["conditions"] = json!([condition]);
-    }
-    match &notice.room {
-        Room::AsIs => {}
-        Room::GivenBack => status["nominatedNodeName"] = Value::Null,
-        Room::On(node) => status["nominatedNodeName"] = json!(node),
-    }
-    Write {
-        resource: "pods",
-        namespace: pod.name.namespace.to_string(),
-        name: pod.name.name.to_string(),
-        kind: WriteKind::StrategicPatchStatus(json!({"metadata": {"uid": pod.uid}, "status": status})),
-    }
 }

@@ -1,5 +1,7 @@
 //! The duty over an in-memory store, with a client that applies writes simply.
 
+mod status;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,8 +12,10 @@ use barque_api::world::World;
 use barque_api::{Object, StatusError};
 use barque_runtime::{Client, Duty, DutyContext, EventSource, LeaderToken, Record, Term, Write, WriteKind, run_duties};
 use barque_store::{Draft, Key, MemoryStore, Op, OpResult, Precondition, RequestId, Store, Txn, TxnOutcome};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::oneshot;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::duty::{Scheduler, SchedulerOptions, duty};
 use crate::fixtures::*;
@@ -21,11 +25,16 @@ use crate::pod::PodInfo;
 use crate::profile::{Profile, Profiles};
 use crate::state::ClusterState;
 
+/// Whether a held write may go on, and a guard that it drops when it has ended.
+type Verdict = (Result<(), StatusError>, DropGuard);
+
 struct FakeClient {
     store: Arc<MemoryStore>,
     world: World,
     /// Binds that are refused before any is let through.
     refusals: AtomicUsize,
+    /// Holds up the next write of a condition of this resource, until it is given a result.
+    held: Mutex<Option<(&'static str, oneshot::Receiver<Verdict>)>>,
 }
 
 impl FakeClient {
@@ -61,6 +70,21 @@ impl FakeClient {
 impl Client for FakeClient {
     async fn write(&self, _: Term, _: EventSource, write: Write) -> Result<Arc<Record>, StatusError> {
         let key = Key::new(write.resource, write.namespace.as_str(), write.name.as_str());
+        let is_status = matches!(write.kind, WriteKind::StrategicPatchStatus(_));
+        let held = self.held.lock().take_if(|(resource, _)| is_status && *resource == write.resource);
+        let verdict = match held {
+            Some((_, verdict)) => verdict.await.ok(),
+            None => None,
+        };
+        if let Some((Err(error), _)) = &verdict {
+            return Err(error.clone());
+        }
+        if let WriteKind::StrategicPatchStatus(patch) = &write.kind {
+            let current = self.store.view().snapshot().get(&key).map(|record| record.revision().to_string());
+            if patch["metadata"]["resourceVersion"].as_str().is_some_and(|it| Some(it) != current.as_deref()) {
+                return Err(StatusError::conflict("", write.resource, &write.name, "the object has been modified"));
+            }
+        }
         match write.kind {
             WriteKind::Create(object) => self.put(key, &object, vec![]).await,
             WriteKind::Bind { node, .. } => {
@@ -143,7 +167,12 @@ impl Cluster {
 
     fn without_scheduler(refusals: usize) -> Self {
         let store = Arc::new(MemoryStore::default());
-        let client = FakeClient { store: Arc::clone(&store), world: World::system(), refusals: refusals.into() };
+        let client = FakeClient {
+            store: Arc::clone(&store),
+            world: World::system(),
+            refusals: refusals.into(),
+            held: Mutex::default(),
+        };
         Self { store, client: Arc::new(client), revoke: CancellationToken::new() }
     }
 
@@ -208,6 +237,15 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         self.revoke.cancel();
     }
+}
+
+async fn eventually(what: &str, holds: impl Fn() -> bool) {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), wait).await.expect(what);
 }
 
 fn node_of(pod: &Object) -> &str {
@@ -366,9 +404,13 @@ async fn a_pod_waits_on_its_node_for_its_volume() {
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
     cluster.put("pods", pod_json("p", json!({"volumes": volumes}))).await;
     cluster.until("p", |pod| pod.text(&["status", "nominatedNodeName"]) == "n").await;
+    eventually("the claim names the node", || {
+        let snapshot = cluster.store.view().snapshot();
+        let chosen = snapshot.find("persistentvolumeclaims", "default", "data").unwrap();
+        chosen.object().annotation("volume.kubernetes.io/selected-node") == Some("n")
+    })
+    .await;
     let snapshot = cluster.store.view().snapshot();
-    let chosen = snapshot.find("persistentvolumeclaims", "default", "data").unwrap();
-    assert_eq!(chosen.object().annotation("volume.kubernetes.io/selected-node"), Some("n"));
     assert_eq!(node_of(snapshot.find("pods", "default", "p").unwrap().object()), "");
     // Somebody makes the volume.
     let volume = json!({"kind": "PersistentVolume", "apiVersion": "v1", "metadata": {"name": "v"}, "status": {"phase": "Bound"}});

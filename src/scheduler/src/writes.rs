@@ -7,7 +7,7 @@ use barque_api::k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
-use barque_runtime::{DeleteOptions, DutyContext, EventSource, ObjectName, Record, Write, WriteKind};
+use barque_runtime::{DeleteOptions, DutyContext, EventSource, Record, Write, WriteKind};
 use serde_json::{Value, json};
 
 use crate::devices::{ClaimStep, is_for_extended, name_of};
@@ -80,7 +80,7 @@ pub async fn preempt(
     (evicted, all_go)
 }
 
-/// Writes down where a Pod will run, and what its claims need for that.
+/// Writes what a Pod's claims need for it to run on a node.
 ///
 /// # Errors
 /// The first write that fails; the others may have been done.
@@ -96,38 +96,9 @@ pub async fn prepare(
             give_devices(context, source, pod, step).await?;
         }
     }
-    let mut writes: Vec<Write> = steps.iter().filter_map(|step| step_write(step, node)).collect();
-    if pod.nominated.as_ref() != Some(node) {
-        let patch = json!({"metadata": {"uid": pod.uid}, "status": {"nominatedNodeName": node}});
-        writes.push(of_pod(pod, WriteKind::PatchStatus(patch)));
-    }
+    let writes: Vec<Write> = steps.iter().filter_map(|step| step_write(step, node)).collect();
     let results = context.client.write_all(context.token.term(), source, writes).await;
     results.into_iter().try_for_each(|result| result.map(drop))
-}
-
-/// Says on a PodGroup whether its Pods have their nodes.
-///
-/// # Errors
-/// When that cannot be written.
-pub async fn tell_group(
-    context: &DutyContext,
-    source: EventSource,
-    group: &ObjectName,
-    scheduled: bool,
-    message: &str,
-) -> Result<(), StatusError> {
-    let (status, reason) = if scheduled { ("True", "Scheduled") } else { ("False", "Unschedulable") };
-    let condition = json!({
-        "type": "PodGroupScheduled", "status": status, "reason": reason, "message": message,
-        "lastTransitionTime": format_time(context.world.now()),
-    });
-    let write = Write {
-        resource: "podgroups.scheduling.k8s.io",
-        namespace: group.namespace.to_string(),
-        name: group.name.to_string(),
-        kind: WriteKind::StrategicPatchStatus(json!({"status": {"conditions": [condition]}})),
-    };
-    context.client.write(context.token.term(), source, write).await.map(drop)
 }
 
 fn step_write(step: &Step, node: &Arc<str>) -> Option<Write> {

@@ -63,7 +63,7 @@ impl Run<'_> {
             report("scheduler", &format_args!("pods {}", pod.name));
             METRICS.attempt(Outcome::Error, took);
             self.queue.pause(&pod, now);
-            self.notice(pod, "SchedulerError", MESSAGE.to_owned(), true, Room::GivenBack);
+            self.notice(&pod, "SchedulerError", MESSAGE.to_owned(), true, Room::GivenBack);
         }
     }
 

@@ -408,6 +408,13 @@ impl ClusterState {
         self.nominated.insert(info.name.clone(), info);
     }
 
+    /// Releases the room that is kept for a Pod. False if there is none.
+    pub(crate) fn clear_nomination(&mut self, name: &ObjectName) -> bool {
+        let (Some(_), Some(entry)) = (self.nominated.remove(name), self.pods.get_mut(name)) else { return false };
+        entry.info = Arc::new(PodInfo { nominated: None, ..PodInfo::clone(&entry.info) });
+        true
+    }
+
     /// Takes an assumption back. Gives the Pod if it still waits for a node.
     pub fn forget(&mut self, pod: &PodInfo) -> Option<Arc<PodInfo>> {
         let entry = self.pods.get_mut(&pod.name)?;
