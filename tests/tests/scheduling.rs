@@ -215,8 +215,8 @@ async fn devices(cluster: &Cluster, node: &str) {
     create(&client, &namespace, "second", spec()).await;
     eventually("the other one waits", || async {
         let pod = find(&client, &namespace, "second").await.unwrap();
-        let message = pod["status"]["conditions"][0]["message"].as_str().unwrap_or_default().to_owned();
-        if message.contains("3 cannot allocate all claims") { Ok(()) } else { Err(message) }
+        let message = pod["status"]["conditions"][0]["message"].as_str().unwrap_or_default();
+        if message.contains("3 cannot allocate all claims") { Ok(()) } else { Err(pod["status"].to_string()) }
     })
     .await;
     let claims = client.get(&format!("{API}/namespaces/{namespace}/resourceclaims")).await.unwrap().expect(200).json();

@@ -2,6 +2,7 @@
 //! binds in chunks. While a chunk is being committed its Pods count as placed,
 //! so the next plan need not wait; what fails is taken back and tried again.
 
+mod groups;
 mod mirror;
 mod panics;
 mod status;
@@ -11,14 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
 use barque_api::{Reason, StatusError};
 use barque_runtime::client::STALE_TERM;
 use barque_runtime::duty::is_undecided;
 use barque_runtime::events::{EventFilter, record_events_of};
 use barque_runtime::{
-    Duty, DutyContext, EventNote, EventSource, EventType, ObjectName, Revision, View, Write, WriteKind,
+    Duty, DutyContext, EventKind, EventNote, EventSource, EventType, ObjectName, Revision, View, Write, WriteKind,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -172,6 +172,8 @@ struct Run<'a> {
     /// Of Pods whose bind is under way: when they were first seen, and when
     /// the plan began.
     began: HashMap<ObjectName, (Instant, Instant)>,
+    /// The chunks of status updates among `in_flight`.
+    updates_in_flight: usize,
     pod_updates: Updates,
     group_updates: Updates,
     /// The `FailedScheduling` events of this pass.
@@ -192,6 +194,7 @@ impl<'a> Run<'a> {
             seen: [Revision::default(); ClusterState::RESOURCES.len()],
             in_flight: JoinSet::new(),
             began: HashMap::new(),
+            updates_in_flight: 0,
             pod_updates: Updates::new(Kind::Pod),
             group_updates: Updates::new(Kind::Group),
             warnings: Vec::new(),
@@ -233,8 +236,9 @@ impl<'a> Run<'a> {
             }
             // An overdue resync waits for the writes in flight.
             let resync = self.in_flight.is_empty().then_some(resync_at);
-            let due = [resync, self.queue.next_due(), self.pod_updates.next_due(), self.group_updates.next_due()];
-            let due = due.into_iter().flatten().min();
+            let retries = [self.pod_updates.next_due(), self.group_updates.next_due()];
+            let retry = retries.into_iter().flatten().min().filter(|_| self.has_room_for_updates());
+            let due = [resync, retry, self.queue.next_due()].into_iter().flatten().min();
             tokio::select! {
                 () = self.context.token.revoked() => return,
                 changed = revisions.changed() => if changed.is_err() { return },
@@ -246,6 +250,11 @@ impl<'a> Run<'a> {
 
     fn has_room(&self) -> bool {
         self.in_flight.len() < self.options.chunks_in_flight
+    }
+
+    /// Status updates get half of the chunks, so that a slow webhook on them cannot hold up binds.
+    fn has_room_for_updates(&self) -> bool {
+        self.has_room() && self.updates_in_flight < self.options.chunks_in_flight.div_ceil(2)
     }
 
     /// Builds the state anew. Only while nothing is in flight.
@@ -263,6 +272,10 @@ impl<'a> Run<'a> {
         for change in self.state.waiting() {
             self.enqueue(change, now);
         }
+        let snapshot = self.context.store.view().snapshot();
+        for group in snapshot.list(Kind::Group.resource(), None) {
+            self.sync_group(&group.key().object);
+        }
     }
 
     /// Takes in all changes; false when the history no longer reaches back.
@@ -271,6 +284,7 @@ impl<'a> Run<'a> {
         let target = view.snapshot().revision();
         let now = Instant::now();
         let mut happened = Causes::default();
+        let mut new_groups = Vec::new();
         for (at, resource) in ClusterState::RESOURCES.into_iter().enumerate() {
             while self.seen[at] < target {
                 let Ok((events, complete)) = view.changes(resource, self.seen[at], CHANGES_PER_READ) else {
@@ -281,10 +295,16 @@ impl<'a> Run<'a> {
                     if let Some(change) = pod {
                         self.enqueue(change, now);
                     }
+                    if resource == Kind::Group.resource() && event.kind == EventKind::Added {
+                        new_groups.push(event.record.key().object.clone());
+                    }
                     happened = happened.and(woken.unwrap_or_default());
                 }
                 self.seen[at] = complete;
             }
+        }
+        for name in &new_groups {
+            self.sync_group(name);
         }
         // Once for all changes: each look goes over all parked Pods.
         self.queue.wake(happened, now);
@@ -294,9 +314,11 @@ impl<'a> Run<'a> {
     fn enqueue(&mut self, change: PodChange, now: Instant) {
         match change {
             PodChange::Pending(pod, changed) => {
-                // A change of the Pod must not release room whose nomination is still being written.
-                if let Some(Update { room: Room::On(node), .. }) = self.pod_updates.pending(&pod.name, &pod.uid) {
-                    self.state.nominate(&pod, node);
+                // A change of the Pod must not undo a decision that is still being written.
+                match self.pod_updates.pending(&pod.name, &pod.uid).map(|update| &update.room) {
+                    Some(Room::On(node)) => self.state.nominate(&pod, node),
+                    Some(Room::GivenBack) => _ = self.state.clear_nomination(&pod.name),
+                    Some(Room::AsIs) | None => {}
                 }
                 self.queue.insert(&pod, changed, now);
             }
@@ -348,10 +370,9 @@ impl<'a> Run<'a> {
         debug!(bound = binds.len(), failed = failures.len(), elapsed = ?took, "scheduling pass finished");
         METRICS.planned(took);
         let now = Instant::now();
-        self.tell_failed_groups(&failures);
-        for (pod, failure) in failures {
+        for (pod, failure) in &failures {
             METRICS.attempt(Outcome::Unschedulable, took);
-            self.failed(&pod, &failure, now);
+            self.failed(pod, failure, now);
         }
         for preemption in preemptions {
             METRICS.attempt(Outcome::Unschedulable, took);
@@ -385,6 +406,7 @@ impl<'a> Run<'a> {
         if !chunk.is_empty() {
             self.bind(chunk);
         }
+        self.tell_failed_groups(&failures);
     }
 
     /// Looks at the state on a thread where that may take a while.
@@ -409,35 +431,6 @@ impl<'a> Run<'a> {
             if group.is_some_and(Group::is_gang) && known.insert(gang) {
                 names.extend(members.waiting.iter().filter(|name| self.queue.take_named(name)).cloned());
             }
-        }
-    }
-
-    /// Says on groups why they do not run.
-    fn tell_failed_groups(&mut self, failures: &[(Arc<PodInfo>, Arc<Failure>)]) {
-        let mut groups: BTreeMap<ObjectName, String> = BTreeMap::new();
-        for (pod, failure) in failures {
-            if let Some((name, Some(group), members)) = self.state.group_of(pod)
-                && group.is_gang()
-                && members.is_none_or(|members| members.placed.len() < group.min_count.max(1))
-            {
-                groups.entry(name).or_insert_with(|| failure.message());
-            }
-        }
-        for (name, message) in groups {
-            self.tell_group(&name, false, message);
-        }
-    }
-
-    /// Says on a group whether it runs, unless it has been said.
-    fn tell_group(&mut self, name: &ObjectName, scheduled: bool, message: String) {
-        let snapshot = self.context.store.view().snapshot();
-        let Some(group) = snapshot.find(Kind::Group.resource(), &name.namespace, &name.name) else { return };
-        let (status, reason) = if scheduled { ("True", "Scheduled") } else { ("False", "Unschedulable") };
-        let is_stored = status::stored_condition(Kind::Group, group)
-            .is_some_and(|it| it.text("status") == status && it.text("message") == message);
-        if !is_stored || self.group_updates.pending(name, group.uid()).is_some() {
-            let condition = Some(Scheduled { status, reason, message, generation: None });
-            self.group_updates.push(name, Update { uid: group.uid().to_owned(), condition, room: Room::AsIs });
         }
     }
 
@@ -485,10 +478,15 @@ impl<'a> Run<'a> {
     fn prepare(&mut self, preparation: Preparation, now: Instant) {
         let Preparation { pod, node, steps } = preparation;
         self.queue.hold(&pod.name, Causes::ALL, now);
-        let nominated = pod.nominated.as_deref() == Some(&*node);
         self.state.nominate(&pod, &node);
-        if !nominated || self.pod_updates.pending(&pod.name, &pod.uid).is_some() {
-            self.update_pod(&pod, None, Room::On(Arc::clone(&node)));
+        let room = Room::On(Arc::clone(&node));
+        let pending = self.pod_updates.pending(&pod.name, &pod.uid);
+        if pod.condition.is_some() || pending.is_some_and(|update| update.condition.is_some()) {
+            // The reason of an earlier attempt no longer holds.
+            let message = format!("waiting for volumes to bind or devices to be prepared on node \"{node}\"");
+            self.notice(&pod, "Unschedulable", message, false, room);
+        } else if pod.nominated.as_ref() != Some(&node) || pending.is_some() {
+            self.update_pod(&pod, None, room);
         }
         if steps.is_empty() {
             return;
@@ -569,11 +567,12 @@ impl<'a> Run<'a> {
         }
         let snapshot = self.context.store.view().snapshot();
         for kind in [Kind::Group, Kind::Pod] {
-            while self.has_room() {
+            while self.has_room_for_updates() {
                 let chunk = self.updates(kind).take(&snapshot, max, Instant::now());
                 if chunk.is_empty() {
                     break;
                 }
+                self.updates_in_flight += 1;
                 let context = self.context.clone();
                 self.in_flight.spawn(async move {
                     let now = format_time(context.world.now());
@@ -665,6 +664,7 @@ impl<'a> Run<'a> {
                 }
             }
             Done::Told(kind, results) => {
+                self.updates_in_flight -= 1;
                 for (attempt, result) in results {
                     if let Err(error) = &result {
                         debug!(?kind, name = %attempt.name(), %error, "status update failed; will retry");

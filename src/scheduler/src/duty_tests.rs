@@ -399,11 +399,13 @@ async fn a_pod_waits_on_its_node_for_its_volume() {
         "metadata": {"name": "data", "namespace": "default", "uid": "c"},
         "spec": {"storageClassName": "made"}, "status": {"phase": "Pending"},
     });
-    cluster.put("persistentvolumeclaims", claim.clone()).await;
     cluster.put("nodes", node_json("n", json!({}))).await;
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
     cluster.put("pods", pod_json("p", json!({"volumes": volumes}))).await;
+    cluster.until_pod_says("p", "\"data\" not found").await;
+    cluster.put("persistentvolumeclaims", claim.clone()).await;
     cluster.until("p", |pod| pod.text(&["status", "nominatedNodeName"]) == "n").await;
+    cluster.until_pod_says("p", "waiting for volumes to bind").await;
     eventually("the claim names the node", || {
         let snapshot = cluster.store.view().snapshot();
         let chosen = snapshot.find("persistentvolumeclaims", "default", "data").unwrap();

@@ -328,6 +328,18 @@ impl ClusterState {
         Some((name, group, members))
     }
 
+    /// Whether the store has enough of a gang's Pods on nodes. Those of other schedulers do not count.
+    pub(crate) fn is_gang_bound(&self, name: &ObjectName) -> bool {
+        let (Some(group), Some(members)) = (self.groups.get(name), self.members.get(name)) else { return false };
+        let placed = members.placed.iter().filter_map(|pod| self.pods.get(pod));
+        group.is_gang() && placed.filter(|pod| pod.info.ours && !pod.assumed).count() >= group.min_count.max(1)
+    }
+
+    /// The pending Pods of a group.
+    pub(crate) fn waiting_members(&self, name: &ObjectName) -> impl Iterator<Item = &ObjectName> {
+        self.members.get(name).into_iter().flat_map(|members| &members.waiting)
+    }
+
     /// Counts a Pod among its owner's and its group's. True if it has a group.
     fn enlist(&mut self, pod: &PodInfo, placed: bool) -> bool {
         if let Some(owner) = kin_of(pod) {

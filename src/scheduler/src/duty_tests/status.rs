@@ -34,7 +34,7 @@ impl Cluster {
         eventually("the group is scheduled", || self.condition(GROUPS, "g")["status"] == "True").await;
     }
 
-    async fn until_pod_says(&self, name: &str, text: &str) {
+    pub(super) async fn until_pod_says(&self, name: &str, text: &str) {
         eventually(text, || self.condition("pods", name)["message"].as_str().is_some_and(|it| it.contains(text))).await;
     }
 
@@ -148,13 +148,44 @@ async fn a_failed_write_of_a_group_is_retried() {
 
 #[tokio::test]
 async fn a_recreated_group_gets_its_condition() {
-    let cluster = Cluster::start(0);
-    cluster.put("nodes", node_json("n", json!({}))).await;
-    for name in ["first", "second"] {
-        cluster.put(GROUPS, group(name)).await;
-        cluster.put("pods", member(name)).await;
-        cluster.until_group_is_scheduled().await;
+    for (milli_cpu, status) in [(100, "True"), (64_000, "False")] {
+        let cluster = Cluster::start(0);
+        cluster.put("nodes", node_json("n", json!({}))).await;
+        let mut pod = member("a");
+        merge(&mut pod["spec"], requests(milli_cpu, 64));
+        cluster.put("pods", pod).await;
+        for uid in ["first", "second"] {
+            cluster.put(GROUPS, group(uid)).await;
+            eventually(uid, || cluster.condition(GROUPS, "g")["status"] == status).await;
+            cluster.client.propose(vec![], vec![Op::Delete(Key::new(GROUPS, "default", "g"))]).await.unwrap();
+        }
     }
+}
+
+#[tokio::test]
+async fn a_new_leader_corrects_the_condition_of_a_running_group() {
+    let cluster = Cluster::without_scheduler(0);
+    let (mut group, mut pod) = (group("first"), member("a"));
+    group["status"]["conditions"] = json!([{"type": "PodGroupScheduled", "status": "False"}]);
+    pod["spec"]["nodeName"] = json!("n");
+    cluster.put(GROUPS, group).await;
+    cluster.put("pods", pod).await;
+    cluster.run(duty(SchedulerOptions::default()));
+    cluster.until_group_is_scheduled().await;
+}
+
+#[tokio::test]
+async fn slow_status_writes_leave_room_for_binds() {
+    let cluster = Cluster::with(0, SchedulerOptions { chunks_in_flight: 2, ..SchedulerOptions::default() });
+    cluster.put("nodes", node_json("n", json!({}))).await;
+    let _first = cluster.hold("pods");
+    cluster.put("pods", pod_json("a", requests(64_000, 64))).await;
+    cluster.until_held().await;
+    let _second = cluster.hold("pods");
+    cluster.put("pods", pod_json("b", requests(64_000, 64))).await;
+    eventually("both attempts have failed", || cluster.events().len() == 2).await;
+    cluster.put("pods", pod_json("fits", json!({}))).await;
+    cluster.until("fits", |pod| node_of(pod) == "n").await;
 }
 
 #[tokio::test]
