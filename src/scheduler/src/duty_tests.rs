@@ -73,7 +73,7 @@ impl Client for FakeClient {
         let is_status = matches!(write.kind, WriteKind::StrategicPatchStatus(_));
         let held = self.held.lock().take_if(|(resource, _)| is_status && *resource == write.resource);
         let verdict = match held {
-            Some((_, verdict)) => verdict.await.ok(),
+            Some((_, verdict)) => Some(verdict.await.expect("the test dropped a held write")),
             None => None,
         };
         if let Some((Err(error), _)) = &verdict {
@@ -278,12 +278,8 @@ async fn a_follower_reads_pods_and_when_it_leads_knows_the_latest_too() {
     ] {
         cluster.put("pods", pod).await;
     }
-    let read = async {
-        while !cluster.store.view().snapshot().list("pods", None).all(|pod| pod.is_outlined()) {
-            tokio::task::yield_now().await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(20), read).await.is_ok(), "a follower reads Pods");
+    let read = || cluster.store.view().snapshot().list("pods", None).all(|pod| pod.is_outlined());
+    eventually("a follower reads Pods", read).await;
     cluster.put("pods", asking("late", 400, json!({"nodeName": "n"}))).await;
     cluster.store.set_established(true);
     let reason = |pod: &Object| pod.get(&["status", "conditions"]).cloned().unwrap_or_default()[0]["reason"].clone();
@@ -309,13 +305,7 @@ async fn a_pod_waits_for_a_node_and_says_why() {
         let events = cluster.events();
         events.contains(&scheduled) && events.iter().any(|(reason, _)| reason == "FailedScheduling")
     };
-    let mut revisions = cluster.store.view().subscribe();
-    let wait = async {
-        while !told() {
-            revisions.changed().await.unwrap();
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), wait).await.expect("the events are recorded");
+    eventually("the events are recorded", told).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -388,6 +378,12 @@ async fn events_come_from_the_profile() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_waits_on_its_node_for_its_volume() {
+    for claim_is_late in [false, true] {
+        check_wait_for_volume(claim_is_late).await;
+    }
+}
+
+async fn check_wait_for_volume(claim_is_late: bool) {
     let cluster = Cluster::start(0);
     let class = json!({
         "kind": "StorageClass", "apiVersion": "storage.k8s.io/v1", "metadata": {"name": "made"},
@@ -399,13 +395,18 @@ async fn a_pod_waits_on_its_node_for_its_volume() {
         "metadata": {"name": "data", "namespace": "default", "uid": "c"},
         "spec": {"storageClassName": "made"}, "status": {"phase": "Pending"},
     });
+    if !claim_is_late {
+        cluster.put("persistentvolumeclaims", claim.clone()).await;
+    }
     cluster.put("nodes", node_json("n", json!({}))).await;
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
     cluster.put("pods", pod_json("p", json!({"volumes": volumes}))).await;
-    cluster.until_pod_says("p", "\"data\" not found").await;
-    cluster.put("persistentvolumeclaims", claim.clone()).await;
+    if claim_is_late {
+        cluster.until_pod_says("p", "\"data\" not found").await;
+        cluster.put("persistentvolumeclaims", claim.clone()).await;
+        cluster.until_pod_says("p", "waiting for volumes to bind").await;
+    }
     cluster.until("p", |pod| pod.text(&["status", "nominatedNodeName"]) == "n").await;
-    cluster.until_pod_says("p", "waiting for volumes to bind").await;
     eventually("the claim names the node", || {
         let snapshot = cluster.store.view().snapshot();
         let chosen = snapshot.find("persistentvolumeclaims", "default", "data").unwrap();
