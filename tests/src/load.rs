@@ -17,6 +17,9 @@ use crate::client::Client;
 /// masters try: what a slow machine delays is not lost.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// How long a paced writer rests after each round of two writes and a read.
+const PACED_PAUSE: Duration = Duration::from_millis(100);
+
 /// What the writers know.
 #[derive(Debug, Default)]
 pub struct Ledger {
@@ -85,6 +88,16 @@ impl Load {
     /// raises a counter of its own, on a master chosen at random each time.
     #[must_use]
     pub fn start(clients: &[Client], namespace: &str, writers: usize) -> Self {
+        Self::with_pause(clients, namespace, writers, None)
+    }
+
+    /// As [`Self::start`], for a test that mostly waits for timers and needs steady requests, not saturation.
+    #[must_use]
+    pub fn paced(clients: &[Client], namespace: &str, writers: usize) -> Self {
+        Self::with_pause(clients, namespace, writers, Some(PACED_PAUSE))
+    }
+
+    fn with_pause(clients: &[Client], namespace: &str, writers: usize, pause: Option<Duration>) -> Self {
         let ledger = Arc::new(Ledger::default());
         let stop = Arc::new(AtomicBool::new(false));
         let tasks = (0..writers)
@@ -100,6 +113,9 @@ impl Load {
                         create(client, &path, &format!("w{writer}-{number}"), &ledger).await;
                         let client = &clients[rand::random::<u32>() as usize % clients.len()];
                         counter.raise(client, &ledger).await;
+                        if let Some(pause) = pause {
+                            tokio::time::sleep(pause).await;
+                        }
                     }
                 })
             })

@@ -141,7 +141,7 @@ pub async fn run(path: &Path, place: &Place<'_>) {
             continue;
         }
         let result = if step.retry {
-            crate::wait_for(crate::wait::DEADLINE, || call(&step, place, &known)).await
+            crate::wait::wait_for_command(|| call(&step, place, &known)).await
         } else {
             call(&step, place, &known).await
         };

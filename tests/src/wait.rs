@@ -80,7 +80,16 @@ where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, E>>,
 {
-    met(what, poll_with_pauses(DEADLINE, COMMAND_PAUSES, condition).await)
+    met(what, wait_for_command(condition).await)
+}
+
+/// As [`eventually_by_command`], but returns the last reason instead of panicking.
+pub(crate) async fn wait_for_command<T, E, F, Fut>(condition: F) -> Result<T, E>
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<T, E>>,
+{
+    poll_with_pauses(DEADLINE, COMMAND_PAUSES, condition).await
 }
 
 fn met<T>(what: &str, outcome: Result<T, impl Display>) -> T {

@@ -30,13 +30,21 @@ fn names(list: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Requests and answers as data, each file in a namespace of its own, each
-/// step on a master chosen at random: keeps out differences from Kubernetes
-/// and stale reads between masters.
+/// One cluster for all well-behaved clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_and_answers() {
     let cluster = cluster().await;
     let mut suite = Suite::new();
+    credentials(&mut suite, &cluster).await;
+    data_files(&mut suite, &cluster).await;
+    lists_and_watches(&mut suite, &cluster).await;
+    suite.finish();
+}
+
+/// Requests and answers as data, each file in a namespace of its own, each
+/// step on a master chosen at random: keeps out differences from Kubernetes
+/// and stale reads between masters.
+async fn data_files(suite: &mut Suite, cluster: &Cluster) {
     let mut files: Vec<_> =
         std::fs::read_dir(barque_tests::data("api")).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
@@ -45,31 +53,26 @@ async fn requests_and_answers() {
         suite
             .case(&name, async {
                 let namespace = cluster.namespace(&name).await;
-                case::run(&file, &cluster, &namespace).await;
+                case::run(&file, cluster, &namespace).await;
             })
             .await;
     }
-    suite.finish();
 }
 
 /// Lists, pages and watches hold together over all masters.
-#[tokio::test(flavor = "multi_thread")]
-async fn lists_and_watches() {
-    let cluster = cluster().await;
+async fn lists_and_watches(suite: &mut Suite, cluster: &Cluster) {
     let clients = cluster.clients();
-    let mut suite = Suite::new();
-    suite.case("a read on any master sees every acknowledged write", fresh_reads(&cluster, &clients)).await;
-    suite.case("pages over all masters show one moment", pages(&cluster, &clients)).await;
-    suite.case("exact and minimum revisions", revisions(&cluster, &clients)).await;
-    suite.case("a watch cut on one master goes on on another", resumed_watch(&cluster, &clients)).await;
-    suite.case("selectors turn changes into additions and deletions", selector_watch(&cluster, &clients)).await;
-    suite.case("bookmarks only when asked for", bookmarks(&cluster, &clients)).await;
-    suite.case("a list through a watch", watch_list(&cluster, &clients)).await;
-    suite.case("watches end after their time-out", watch_timeout(&cluster, &clients)).await;
-    suite.case("tables in watches", table_watch(&cluster, &clients)).await;
-    suite.case("a request with an idempotency key is applied once", idempotency(&cluster, &clients)).await;
-    suite.case("changes that have left the ring are still served", older_changes(&cluster, &clients)).await;
-    suite.finish();
+    suite.case("a read on any master sees every acknowledged write", fresh_reads(cluster, &clients)).await;
+    suite.case("pages over all masters show one moment", pages(cluster, &clients)).await;
+    suite.case("exact and minimum revisions", revisions(cluster, &clients)).await;
+    suite.case("a watch cut on one master goes on on another", resumed_watch(cluster, &clients)).await;
+    suite.case("selectors turn changes into additions and deletions", selector_watch(cluster, &clients)).await;
+    suite.case("bookmarks only when asked for", bookmarks(cluster, &clients)).await;
+    suite.case("a list through a watch", watch_list(cluster, &clients)).await;
+    suite.case("watches end after their time-out", watch_timeout(cluster, &clients)).await;
+    suite.case("tables in watches", table_watch(cluster, &clients)).await;
+    suite.case("a request with an idempotency key is applied once", idempotency(cluster, &clients)).await;
+    suite.case("changes that have left the ring are still served", older_changes(cluster, &clients)).await;
 }
 
 async fn fresh_reads(cluster: &Cluster, clients: &[Client]) {
@@ -362,10 +365,7 @@ async fn older_changes(cluster: &Cluster, clients: &[Client]) {
 }
 
 /// Who may ask: nobody without credentials.
-#[tokio::test(flavor = "multi_thread")]
-async fn credentials() {
-    let cluster = cluster().await;
-    let mut suite = Suite::new();
+async fn credentials(suite: &mut Suite, cluster: &Cluster) {
     let server = cluster.masters()[0].url.clone().unwrap();
     let anonymous = Client::anonymous(cluster.access(), &server, None);
     suite
@@ -416,7 +416,6 @@ async fn credentials() {
             assert!(!String::from_utf8_lossy(&answer).contains("NamespaceList"));
         })
         .await;
-    suite.finish();
 }
 
 /// Input meant to hurt: precise answers, bounded memory, others unharmed.

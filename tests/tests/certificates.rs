@@ -55,7 +55,7 @@ async fn masters_and_agents_renew_their_certificates_under_load() {
     let cluster = Cluster::start(Options::simulated(1)).await;
     let namespace = cluster.namespace("renewed").await;
     let path = format!("/api/v1/namespaces/{namespace}/configmaps?limit=1");
-    let load = Load::start(&cluster.clients(), &namespace, WRITERS);
+    let load = Load::paced(&cluster.clients(), &namespace, WRITERS);
     load.progress(20).await;
 
     let masters = cluster.masters();

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_tests::kubectl::{self, Kubectl};
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{Cluster, Options, Suite, process, skip_unless, tools};
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -43,32 +44,39 @@ async fn ok(cluster: &Cluster, program: &Path, arguments: &[&str]) -> String {
 /// One cluster for all of them: each works in namespaces of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_clients() {
-    if !(tools::PYTHON.available() && tools::HELM.available() && tools::KUBECTL.available()) {
-        return;
-    }
+    // Before the cluster starts, because a download can take minutes.
+    let [has_python, has_helm, has_newest, has_tofu, has_argocd] =
+        [tools::PYTHON, tools::HELM, tools::KUBECTL, tools::TOFU, tools::ARGOCD].map(|tool| tool.available());
     let cluster = Cluster::start(Options::simulated(3)).await;
     cluster.await_nodes(3).await;
     let mut suite = Suite::new();
-    suite.case("Kubernetes' Python client", python(&cluster)).await;
-    suite.case("an operator written with Kopf", operator(&cluster)).await;
-    suite.case("helm: install, upgrade, rollback, uninstall", helm(&cluster)).await;
-    suite.case("the newest kubectl", newest_kubectl(&cluster)).await;
+    crate::kube_rs::cases(&mut suite, &cluster).await;
+    if has_python {
+        suite.case("Kubernetes' Python client", python(&cluster)).await;
+        suite.case("an operator written with Kopf", operator(&cluster)).await;
+    }
+    if has_helm {
+        suite.case("helm: install, upgrade, rollback, uninstall", helm(&cluster)).await;
+    }
+    if has_newest {
+        suite.case("the newest kubectl", newest_kubectl(&cluster)).await;
+    }
+    if has_tofu {
+        suite.case("Terraform's provider", terraforms_provider(&cluster)).await;
+    }
+    if has_argocd {
+        suite.case("an operator on controller-runtime", an_operator_on_controller_runtime(&cluster)).await;
+    }
     suite.finish();
 }
 
 /// OpenTofu runs the provider. A plan after each step has to be empty: the
 /// server gives back what it was given, with the defaults that the provider
 /// expects.
-#[tokio::test(flavor = "multi_thread")]
-async fn terraforms_provider() {
+async fn terraforms_provider(cluster: &Cluster) {
     skip_unless!(kubectl::available(), "kubectl");
-    if !tools::TOFU.available() {
-        return;
-    }
-    let cluster = Cluster::start(Options::simulated(2)).await;
-    cluster.await_nodes(2).await;
     let namespace = barque_tests::unique("yard");
-    let k = Kubectl::new(&cluster).namespace(&namespace);
+    let k = Kubectl::new(cluster).namespace(&namespace);
     k.apply(SHIPS).await;
     k.ok("wait --for=condition=Established crd/ships.fleet.example.com --timeout=60s").await;
     let module = cluster.scratch().join("terraform");
@@ -78,7 +86,7 @@ async fn terraforms_provider() {
     let tofu = async |line: &str| {
         let directory = format!("-chdir={}", module.display());
         let words: Vec<&str> = [directory.as_str()].into_iter().chain(line.split(' ')).chain(["-no-color"]).collect();
-        ok(&cluster, &tools::TOFU.path(), &words).await
+        ok(cluster, &tools::TOFU.path(), &words).await
     };
     tofu(&format!("init -plugin-dir={}", tools::directory().join("tofu/plugins").display())).await;
     for replicas in [2, 3] {
@@ -95,17 +103,13 @@ async fn terraforms_provider() {
 
 /// Argo CD's controller of `ApplicationSet`s is built on controller-runtime:
 /// informers, a cached client, owner references, status and events.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_operator_on_controller_runtime() {
+async fn an_operator_on_controller_runtime(cluster: &Cluster) {
     skip_unless!(kubectl::available(), "kubectl");
-    if !tools::ARGOCD.available() {
-        return;
-    }
-    let cluster = Cluster::start(Options::simulated(1)).await;
     let namespace = cluster.namespace("argocd").await;
-    let k = Kubectl::new(&cluster).namespace(&namespace);
+    let k = Kubectl::new(cluster).namespace(&namespace);
     k.apply(include_str!("../clients/argocd/definitions.yaml")).await;
-    k.ok("wait --for=condition=Established crd --all --timeout=60s").await;
+    let definitions = "applicationsets.argoproj.io applications.argoproj.io appprojects.argoproj.io";
+    k.ok(&format!("wait --for=condition=Established crd {definitions} --timeout=60s")).await;
     k.apply(include_str!("../clients/argocd/objects.yaml")).await;
     let mut operator = Command::new(tools::ARGOCD.path())
         .args(["--namespace", &namespace, "--loglevel", "warn"])
@@ -116,7 +120,7 @@ async fn an_operator_on_controller_runtime() {
         .spawn()
         .unwrap();
     let shows = async |what: &str, line: &str, wanted: &str| {
-        barque_tests::eventually(what, || async {
+        eventually_by_command(what, || async {
             let found = k.ok(line).await;
             if found == wanted { Ok(()) } else { Err(found) }
         })
@@ -148,6 +152,7 @@ async fn python(cluster: &Cluster) {
 /// What its users expect of an operator: objects follow a custom resource, its
 /// status is told, and nothing is left when it goes.
 async fn operator(cluster: &Cluster) {
+    skip_unless!(kubectl::available(), "kubectl");
     let namespace = cluster.namespace("fleet").await;
     let k = Kubectl::new(cluster).namespace(&namespace);
     k.apply(SHIPS).await;
@@ -168,7 +173,7 @@ async fn operator(cluster: &Cluster) {
         k.run(&format!("get configmap {name} -o jsonpath={{.data.{field}}}")).await.stdout
     };
     let holds = async |what: &str, name: &str, field: &str, wanted: &str| {
-        barque_tests::eventually(what, || async {
+        eventually_by_command(what, || async {
             let found = data(name, field).await;
             if found == wanted { Ok(()) } else { Err(format!("{found:?}")) }
         })
@@ -187,7 +192,7 @@ async fn operator(cluster: &Cluster) {
     k.ok("delete ship late --timeout=60s").await;
     holds("the ship is struck off", "register", "late", "").await;
     k.ok("wait --for=delete configmap/late-manifest --timeout=60s").await;
-    barque_tests::eventually("the operator tells what it does", || async {
+    eventually_by_command("the operator tells what it does", || async {
         let events = k.ok("get events --field-selector involvedObject.kind=Ship,reason=Registered -o name").await;
         if events.lines().count() == 2 { Ok(()) } else { Err(events) }
     })

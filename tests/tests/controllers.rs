@@ -17,7 +17,7 @@ const MIGRATIONS: &str = "/apis/storagemigration.k8s.io/v1beta1/storageversionmi
 async fn on_simulated_nodes() {
     let config =
         "podNetworks: {clusterCidrs: [10.244.0.0/16, 'fd00:10:244::/48']}\nvolumes: {nfs: 'files.invalid:/srv'}\n";
-    let cluster = Cluster::start(Options::simulated(NODES as u32).config(config)).await;
+    let cluster = Cluster::start(Options { masters: 1, ..Options::simulated(NODES as u32) }.config(config)).await;
     cluster.await_nodes(NODES).await;
     let mut suite = Suite::new();
     suite.case("nodes get addresses for Pods, and advice", nodes(&cluster)).await;

@@ -1,6 +1,6 @@
 //! The status names a webhook that fails, whichever master has called it.
 
-use barque_tests::{Client, Cluster, Options, eventually};
+use barque_tests::{Client, Cluster, eventually};
 use serde_json::{Value, json};
 
 const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
@@ -17,9 +17,8 @@ async fn await_findings(client: &Client, severities: &[&str]) -> Vec<Value> {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dead_webhook_is_a_finding_until_it_is_deleted() {
-    let cluster = Cluster::start(Options::simulated(1)).await;
+/// A case of `monitoring::on_simulated_nodes`.
+pub async fn is_a_finding_until_it_is_deleted(cluster: &Cluster) {
     let masters = cluster.masters();
     let (caller, observer) = (cluster.client_of(&masters[0]), cluster.client_of(&masters[1]));
     let webhook = json!({

@@ -9,6 +9,7 @@ use barque_tests::docker::{self, IMAGE};
 use barque_tests::kubeconfig::Kubeconfig;
 use barque_tests::kubectl::{self, Kubectl};
 use barque_tests::ports::PortRange;
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{Cluster, Options, eventually, process, skip_unless, wait};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -219,13 +220,13 @@ async fn duties_can_be_switched_off() {
 async fn stopping_removes_the_containers() {
     skip_unless!(kubectl::available(), "kubectl");
     skip_unless!(docker::available().await, "Docker and busybox-static");
-    let mut cluster = Cluster::start(Options::docker()).await;
+    let mut cluster = Cluster::start(Options { masters: 1, ..Options::docker() }).await;
     cluster.await_nodes(1).await;
     let k = Kubectl::new(&cluster);
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: stays}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  - {{name: a, image: {IMAGE}, command: [sleep, '1000000']}}\n"
     );
-    eventually("Pods can be created", || async {
+    eventually_by_command("Pods can be created", || async {
         let output = k.with_input(&["apply", "-f", "-"], &pod).await;
         if output.status.success() { Ok(()) } else { Err(output.stderr) }
     })
@@ -240,7 +241,7 @@ async fn stopping_removes_the_containers() {
     assert!(left.is_empty(), "{left:?}");
     cluster.launch().await;
     cluster.await_nodes(1).await;
-    let ids = eventually("the Pod runs again, in a new container", || async {
+    let ids = eventually_by_command("the Pod runs again, in a new container", || async {
         let object: Value = serde_json::from_str(&k.ok("get pod stays -o json").await).unwrap();
         let now = docker::container_ids(&object);
         let found = docker::inspect(now.iter().map(String::as_str)).await;

@@ -4,6 +4,7 @@
 
 use barque_tests::kubectl::{self, Kubectl};
 use barque_tests::server::{Authority, Server, script};
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{Client, Cluster, Options, Suite, eventually, process, skip_unless, wait};
 use base64::Engine;
 use http::Method;
@@ -42,7 +43,7 @@ async fn extension(cluster: &Cluster, authority: &Authority) {
     let k = Kubectl::new(cluster).namespace(&namespace);
     // What a server of others reads to know whom to believe. The leader
     // publishes it.
-    eventually("the front proxy is announced", || async {
+    eventually_by_command("the front proxy is announced", || async {
         let found = k.run("get configmap extension-apiserver-authentication -n kube-system").await;
         if found.status.success() { Ok(()) } else { Err(found.stderr) }
     })
@@ -105,7 +106,7 @@ async fn extension(cluster: &Cluster, authority: &Authority) {
 
 /// Waits for the condition that tells whether the extension can be used.
 async fn available(k: &Kubectl, status: &str, reason: &str) {
-    eventually(&format!("Available={status} because of {reason}"), || async {
+    eventually_by_command(&format!("Available={status} because of {reason}"), || async {
         let conditions = k.ok(&format!("get apiservice v1.{GROUP} -o jsonpath={{.status.conditions}}")).await;
         let found = parsed(if conditions.is_empty() { "[]" } else { &conditions });
         let right = found.as_array().unwrap().iter().any(|condition| {
@@ -255,7 +256,7 @@ async fn identity(cluster: &Cluster, authority: &Authority, issuer: &str, provid
     let info = &who["status"]["userInfo"];
     assert_eq!(info["username"], "oidc:vera", "{info}");
     assert_eq!(info["groups"], json!(["oidc:readers", "system:authenticated"]), "{info}");
-    let listed = eventually("the master has heard of the role", || async {
+    let listed = eventually_by_command("the master has heard of the role", || async {
         let output = k.args(&["get", "configmaps", "-o", "name", &token_option]).await;
         if output.status.success() { Ok(output.stdout) } else { Err(output.stderr) }
     })

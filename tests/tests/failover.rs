@@ -11,6 +11,7 @@ use barque_tests::cluster::is_ready;
 use barque_tests::docker::{self, IMAGE};
 use barque_tests::history::{self, History};
 use barque_tests::load::{Load, number};
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{Client, Cluster, Options, eventually, process, skip_unless, wait};
 use http::Method;
 use nix::sys::signal::Signal;
@@ -551,7 +552,7 @@ async fn a_restarted_agent_adopts_its_containers() {
     cluster.await_nodes(1).await;
 
     let doomed_ids = docker::container_ids(&pods[0]);
-    eventually("the deleted Pod's container is gone", || async {
+    eventually_by_command("the deleted Pod's container is gone", || async {
         let found = docker::inspect(doomed_ids.iter().map(String::as_str)).await;
         if found.values().all(|container| container.state != "running") { Ok(()) } else { Err(format!("{found:?}")) }
     })

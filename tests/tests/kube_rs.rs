@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_tests::{Cluster, Options, Suite, eventually};
+use barque_tests::{Cluster, Suite, eventually};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -57,15 +57,12 @@ async fn client(cluster: &Cluster) -> Client {
     Client::try_from(config).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_operator_with_kube_rs() {
-    let cluster = Cluster::start(Options::simulated(1)).await;
-    let client = client(&cluster).await;
-    let mut suite = Suite::new();
+/// A part of `clients::foreign_clients`.
+pub async fn cases(suite: &mut Suite, cluster: &Cluster) {
+    let client = client(cluster).await;
     suite.case("typed reads and writes", typed(&client, &cluster.namespace("typed").await)).await;
     suite.case("informers list and watch", informers(&client, &cluster.namespace("informers").await)).await;
     suite.case("a controller of a custom resource", operator(&client, &cluster.namespace("operator").await)).await;
-    suite.finish();
 }
 
 fn settings(name: &str, value: &str) -> ConfigMap {

@@ -4,7 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use barque_tests::docker::{self, IMAGE};
 use barque_tests::kubectl::{self, Kubectl};
-use barque_tests::{Cluster, Options, Suite, eventually, process, skip_unless, tools};
+use barque_tests::wait::eventually_by_command;
+use barque_tests::{Cluster, Options, Suite, process, skip_unless, tools};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -216,7 +217,7 @@ async fn scale(k: &Kubectl) {
         &["Expected replicas to be 9, was 5"],
     );
     k.ok("scale deployment web --replicas=3").await;
-    eventually("three are left", || async {
+    eventually_by_command("three are left", || async {
         let pods = k.ok("get pods -l app=web -o name").await;
         if pods.lines().count() == 3 { Ok(()) } else { Err(pods) }
     })
@@ -228,7 +229,7 @@ async fn rollouts(k: &Kubectl) {
     k.ok("annotate deployment/web kubernetes.io/change-cause=second").await;
     contains(&k.ok("rollout status deployment/web --timeout=120s").await, &["successfully rolled out"]);
     // The cause was written when the rollout may have been complete already.
-    eventually("the history tells the cause", || async {
+    eventually_by_command("the history tells the cause", || async {
         let history = k.ok("rollout history deployment/web").await;
         let parts = ["REVISION  CHANGE-CAUSE", "1         <none>", "2         second"];
         if parts.iter().all(|part| history.contains(part)) { Ok(()) } else { Err(history) }
@@ -318,7 +319,7 @@ async fn cordon(k: &Kubectl, shop_k: &Kubectl) {
     shop_k.ok("scale deployment web --replicas=15").await;
     shop_k.ok("rollout status deployment/web --timeout=120s").await;
     contains(&k.ok(&format!("drain {node} --ignore-daemonsets --timeout=120s")).await, &["drained"]);
-    eventually("the drained node is empty and the Deployment whole", || async {
+    eventually_by_command("the drained node is empty and the Deployment whole", || async {
         let there = k.ok(&format!("get pods -A --field-selector spec.nodeName={node} -o name")).await;
         let ready = shop_k.ok("get deployment web -o jsonpath={.status.readyReplicas}").await;
         if there.is_empty() && ready == "15" { Ok(()) } else { Err(format!("{there} {ready}")) }
@@ -388,7 +389,7 @@ async fn create(k: &Kubectl) {
     let object = k.ok("get configmap settings -o yaml").await;
     contains(&k.with_input(&["replace", "-f", "-"], &object).await.ok(), &["configmap/settings replaced"]);
     contains(&k.ok("create poddisruptionbudget made --selector=app=made --min-available=1").await, &["made created"]);
-    eventually("the budget is worked out", || async {
+    eventually_by_command("the budget is worked out", || async {
         let printed = k.ok("get pdb made").await;
         let rows = table(&printed);
         if rows[1][1..4] == ["1", "N/A", "1"] { Ok(()) } else { Err(printed) }
@@ -440,7 +441,7 @@ async fn events(k: &Kubectl, shop_k: &Kubectl) {
     // A Pod that fits nowhere says why.
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: greedy}\nspec:\n  containers:\n  - {name: a, image: x, resources: {requests: {cpu: '4000'}}}\n";
     shop_k.apply(pod).await;
-    eventually("the scheduler says why", || async {
+    eventually_by_command("the scheduler says why", || async {
         let described = shop_k.ok("describe pod greedy").await;
         let right =
             described.contains("FailedScheduling") && described.contains("0/5 nodes are available: 5 Insufficient cpu");
@@ -478,7 +479,7 @@ async fn deletes(k: &Kubectl, shop_k: &Kubectl) {
     let sets = shop_k.ok("get rs -l app=orphaned -o json").await;
     let sets = json(&sets);
     assert_eq!(sets["items"].as_array().unwrap().len(), 1, "the ReplicaSet stays");
-    eventually("the owner is forgotten", || async {
+    eventually_by_command("the owner is forgotten", || async {
         let owners = shop_k.ok("get rs -l app=orphaned -o jsonpath={.items[0].metadata.ownerReferences}").await;
         if owners.is_empty() { Ok(()) } else { Err(owners) }
     })
@@ -490,7 +491,7 @@ async fn deletes(k: &Kubectl, shop_k: &Kubectl) {
     shop_k.ok("create deployment doomed --image=barque-test/busybox:1 --replicas=2").await;
     shop_k.ok("rollout status deployment/doomed --timeout=60s").await;
     contains(&shop_k.ok("delete deployment doomed").await, &["deployment.apps \"doomed\" deleted"]);
-    eventually("background deletion", || async {
+    eventually_by_command("background deletion", || async {
         let left = shop_k.ok("get rs,pods -l app=doomed -o name").await;
         if left.is_empty() { Ok(()) } else { Err(left) }
     })
@@ -507,7 +508,7 @@ async fn deletes(k: &Kubectl, shop_k: &Kubectl) {
     contains(&shop_k.ok("delete cm differs --dry-run=server").await, &["server dry run"]);
     shop_k.ok("get cm differs").await;
     shop_k.ok("delete cm --all").await;
-    eventually("the authority's certificate comes back", || async {
+    eventually_by_command("the authority's certificate comes back", || async {
         let names = k.ok("get cm -n shop -o name").await;
         if names.trim() == "configmap/kube-root-ca.crt" { Ok(()) } else { Err(names) }
     })
@@ -617,7 +618,7 @@ async fn on_docker() {
             let pods = json(&shop_k.ok("get pods -o json").await);
             let ids: Vec<_> = pods["items"].as_array().unwrap().iter().flat_map(docker::container_ids).collect();
             k.ok("delete namespace shop --timeout=150s").await;
-            eventually("no container is left", || async {
+            eventually_by_command("no container is left", || async {
                 let left = docker::inspect(ids.iter().map(String::as_str)).await;
                 if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
             })
@@ -642,7 +643,7 @@ async fn logs(k: &Kubectl) {
     let stamp = stamped.split(' ').next().unwrap();
     assert!(stamp.len() >= 20 && stamp.contains('T'), "{stamped}");
     // More are written while a busy machine looks for them.
-    eventually("only what is new is shown", || async {
+    eventually_by_command("only what is new is shown", || async {
         let new = k.ok(&format!("logs {pod} --since=1s")).await;
         if new.lines().count() <= 4 { Ok(()) } else { Err(new) }
     })
@@ -698,7 +699,7 @@ async fn streams(cluster: &Cluster, k: &Kubectl) {
 
     let attached = k.with_input(&["attach", "-i", "tool", "-c", "main"], "over here\n").await;
     assert!(attached.stdout.is_empty() || attached.stdout.contains("got over here"), "{}", attached.stdout);
-    eventually("the container has read what was typed", || async {
+    eventually_by_command("the container has read what was typed", || async {
         let printed = k.ok("logs tool -c main").await;
         if printed.contains("got over here") { Ok(()) } else { Err(printed) }
     })
@@ -722,7 +723,7 @@ async fn crash_loop(k: &Kubectl) {
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: crash}}\nspec:\n  containers:\n  - name: main\n    image: {IMAGE}\n    command: [sh, -c, 'echo about to fail; exit 7']\n"
     );
     k.apply(&pod).await;
-    eventually("it was restarted and waits", || async {
+    eventually_by_command("it was restarted and waits", || async {
         let object = json(&k.ok("get pod crash -o json").await);
         let status = &object["status"]["containerStatuses"][0];
         let right = status["restartCount"].as_u64().unwrap_or(0) >= 2
@@ -733,7 +734,7 @@ async fn crash_loop(k: &Kubectl) {
     })
     .await;
     // It starts once more now and then, and events come after what they tell.
-    eventually("people are told", || async {
+    eventually_by_command("people are told", || async {
         let (shown, described) = (k.ok("get pod crash").await, k.ok("describe pod crash").await);
         let parts = ["Back-off restarting failed container", "Exit Code:    7"];
         let right = shown.contains("CrashLoopBackOff") && parts.iter().all(|part| described.contains(part));
@@ -802,7 +803,7 @@ async fn bad_image(k: &Kubectl) {
         )
     };
     k.apply(&pod("never", "barque-test/not-there:1")).await;
-    eventually("its image is never pulled", || async {
+    eventually_by_command("its image is never pulled", || async {
         let printed = k.ok("get pod never").await;
         if printed.contains("ErrImageNeverPull") { Ok(()) } else { Err(printed) }
     })
@@ -852,7 +853,7 @@ async fn grace(k: &Kubectl) {
 async fn rollout_on_docker(k: &Kubectl) {
     k.ok("set env deployment/web GREETING=again").await;
     k.ok("rollout status deployment/web --timeout=150s").await;
-    eventually("old Pods are gone", || async {
+    eventually_by_command("old Pods are gone", || async {
         let pods = k.ok("get pods -l app=web -o name").await;
         if pods.lines().count() == 3 { Ok(()) } else { Err(pods) }
     })

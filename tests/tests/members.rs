@@ -10,6 +10,7 @@ use barque_tests::cluster::is_ready;
 use barque_tests::kubeconfig::Kubeconfig;
 use barque_tests::load::Load;
 use barque_tests::ports::PortRange;
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{Client, Cluster, Member, Options, docker, eventually, process, skip_unless, wait, workspace_root};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -53,7 +54,7 @@ fn member(status: &Value, name: &str) -> Value {
 /// Removes a member as soon as that is possible: connections to others may be
 /// lost for a moment.
 async fn remove(kubeconfig: &Path, arguments: &[&str]) {
-    eventually("a member is removed", || async {
+    eventually_by_command("a member is removed", || async {
         match operate(kubeconfig, &[&["remove"][..], arguments].concat()).await {
             // An earlier attempt got no answer, and had its effect.
             Err(error) if !error.contains("there is no member") => Err(error),
@@ -65,7 +66,7 @@ async fn remove(kubeconfig: &Path, arguments: &[&str]) {
 
 /// Waits until the status says what it should.
 async fn await_status(kubeconfig: &Path, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    eventually(what, || async {
+    eventually_by_command(what, || async {
         let status = status(kubeconfig).await?;
         if holds(&status) { Ok(status) } else { Err(format!("{status:#}")) }
     })
@@ -268,7 +269,7 @@ async fn keys_are_rotated_by_one_command() {
     let away = cluster.follower().await;
     cluster.kill(&away).await;
     let hint = format!("leave it out (--skip {})", away.name);
-    eventually("only the dead one stands in the way", || async {
+    eventually_by_command("only the dead one stands in the way", || async {
         let refused = operate(&kubeconfig, &["rotate-keys"]).await.unwrap_err();
         if refused.contains(&hint) { Ok(()) } else { Err(refused) }
     })
@@ -278,7 +279,7 @@ async fn keys_are_rotated_by_one_command() {
     cluster.await_ready(&away).await;
 
     // The one that was away may lack something for a moment.
-    let said = eventually("the keys are rotated", || operate(&kubeconfig, &["rotate-keys"])).await;
+    let said = eventually_by_command("the keys are rotated", || operate(&kubeconfig, &["rotate-keys"])).await;
     assert!(said.contains("everything is encrypted with the new key"), "{said}");
     let new = std::fs::read_to_string(&file).unwrap();
     assert!(new.lines().count() == 1 && new != former, "{said}");
@@ -328,7 +329,7 @@ async fn the_authority_is_replaced_by_one_command() {
         let masters = cluster.masters();
         let clients: Vec<_> =
             masters.iter().map(|master| Client::at(&access, master.url.as_deref().unwrap())).collect();
-        let load = Load::start(&clients, namespace, WRITERS);
+        let load = Load::paced(&clients, namespace, WRITERS);
         load.progress(20).await;
         if round == 1 {
             let refused = operate(&former, &["replace-authority"]).await.unwrap_err();
@@ -508,7 +509,7 @@ async fn masters_join_by_token_and_leave_for_good() {
     alone["current-context"] = json!(follower.name);
     let file = cluster.scratch().join("alone");
     std::fs::write(&file, alone.to_string()).unwrap();
-    eventually("another one tells of certificates", || async {
+    eventually_by_command("another one tells of certificates", || async {
         // Who has asked for this remembers where the others are.
         status(&kubeconfig).await?;
         operate(&file, &["certs"]).await
@@ -517,7 +518,7 @@ async fn masters_join_by_token_and_leave_for_good() {
     let leader = cluster.leader().await;
     let silent = format!("{} cannot", follower.name);
     // The other one may be out of reach for a moment, too, which is another refusal.
-    eventually("only the dead one stands in the way", || async {
+    eventually_by_command("only the dead one stands in the way", || async {
         let refused = operate(&kubeconfig, &["remove", &leader.name]).await.unwrap_err();
         let stops = refused.contains("the cluster would stop (it can be forced)") && refused.contains(&silent);
         if stops { Ok(()) } else { Err(refused) }
@@ -539,13 +540,13 @@ async fn masters_join_by_token_and_leave_for_good() {
     };
     let ((), _) = tokio::join!(removal, return_of_the_dead);
     await_status(&kubeconfig, "two voters are left", |s| s["voters"] == 2 && s["reachable"] == 2).await;
-    eventually("the learner gets a vote", || operate(&kubeconfig, &["promote", "m7"])).await;
+    eventually_by_command("the learner gets a vote", || operate(&kubeconfig, &["promote", "m7"])).await;
     let told = await_status(&kubeconfig, "all is well", |s| s["reachable"] == 3 && s["problems"] == json!([])).await;
     assert_eq!((&told["voters"], &told["tolerates"]), (&json!(3), &json!(1)), "{told:#}");
 
     // The agent's file does not name m7, nor does the kubeconfig.
     let last = Client::at(cluster.access(), &url);
-    eventually("m7 leads", || operate(&file, &["transfer-leader", "m7"])).await;
+    eventually_by_command("m7 leads", || operate(&file, &["transfer-leader", "m7"])).await;
     run_pod(&last, &namespace, "under-m7").await;
     for name in [&leader.name, &follower.name] {
         remove(&file, &[name.as_str()]).await;
@@ -650,7 +651,7 @@ async fn two_data_zones_and_a_witness_survive_the_loss_of_either() {
         if roles == ["learner", "witness"] { Ok(()) } else { Err(format!("{roles:?}")) }
     })
     .await;
-    eventually("the masters survive the loss of any of three zones", || async {
+    eventually_by_command("the masters survive the loss of any of three zones", || async {
         let text = operate(&kubeconfig, &["survive", "-o", "json"]).await?;
         let report: Value = serde_json::from_str(&text).unwrap();
         let zones = report["zones"].as_array().unwrap();
@@ -661,7 +662,7 @@ async fn two_data_zones_and_a_witness_survive_the_loss_of_either() {
     let refused = operate(&kubeconfig, &["transfer-leader", "m4"]).await.unwrap_err();
     assert!(refused.contains("m4 is a witness"), "{refused}");
     // It has no authority's key: masters renew its certificate, and know when it ends.
-    eventually("the witness has asked for its certificate", || async {
+    eventually_by_command("the witness has asked for its certificate", || async {
         let text = operate(&kubeconfig, &["certs", "--json"]).await?;
         let masters: Value = serde_json::from_str(&text).unwrap();
         let told = masters.as_object().unwrap().values().flat_map(|master| master["witnesses"].as_array().unwrap());

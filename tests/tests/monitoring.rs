@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_tests::{Cluster, Member, Options, data, eventually, process, tools, wait_for, workspace_root};
+use barque_tests::wait::eventually_by_command;
+use barque_tests::{Cluster, Member, Options, Suite, data, eventually, process, tools, wait_for, workspace_root};
 use http_body_util::{BodyExt, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -76,10 +77,24 @@ fn names_are_found_in_expressions() {
     assert_eq!(exported(page), expected.into_iter().map(ToOwned::to_owned).collect());
 }
 
+/// The cases that only read come first: they must hold on a cluster that nobody has used.
+#[tokio::test(flavor = "multi_thread")]
+async fn on_simulated_nodes() {
+    let config = "backup: {directory: backups, everyMinutes: 600}\nlog: {json: true}\n";
+    let cluster = Cluster::start(Options::simulated(2).config(config)).await;
+    cluster.await_nodes(2).await;
+    let mut suite = Suite::new();
+    suite.case("dashboard and alerts", dashboard_and_alerts_name_what_masters_export(&cluster)).await;
+    suite.case("top", top_shows_all_masters(&cluster)).await;
+    suite.case("metrics and logs", what_happens_is_counted_and_logged(&cluster)).await;
+    suite.case("a dead webhook", crate::dead_webhook::is_a_finding_until_it_is_deleted(&cluster)).await;
+    suite.case("certificates", certificates_are_shown_and_taken_without_a_restart(&cluster)).await;
+    suite.finish();
+}
+
 /// Keeps out panels that stay empty and alerts that never fire, because a
 /// name was changed.
-#[tokio::test(flavor = "multi_thread")]
-async fn dashboard_and_alerts_name_what_masters_export() {
+async fn dashboard_and_alerts_name_what_masters_export(cluster: &Cluster) {
     let directory = workspace_root().join("cluster-configs/monitoring");
     let read = |name: &str| std::fs::read_to_string(directory.join(name)).unwrap();
     let dashboard: Value = serde_json::from_str(&read("grafana-dashboard.json")).unwrap();
@@ -104,9 +119,6 @@ async fn dashboard_and_alerts_name_what_masters_export() {
         assert!(alert["annotations"]["summary"].is_string() && alert["annotations"]["action"].is_string(), "{alert}");
     }
 
-    let scheduled = "backup: {directory: backups, everyMinutes: 600}";
-    let cluster = Cluster::start(Options::simulated(2).config(scheduled)).await;
-    cluster.await_nodes(2).await;
     // A family is shown from its first series on: a webhook, a refusal or a
     // watch must have come first.
     let later = |name: &&String| {
@@ -187,10 +199,7 @@ fn logged(member: &Member) -> Vec<Value> {
 
 /// Keeps out metrics that are exported and never change, series that clients
 /// can make up, and logs that programs cannot read.
-#[tokio::test(flavor = "multi_thread")]
-async fn what_happens_is_counted_and_logged() {
-    let cluster = Cluster::start(Options::simulated(2).config("log: {json: true}")).await;
-    cluster.await_nodes(2).await;
+async fn what_happens_is_counted_and_logged(cluster: &Cluster) {
     let client = cluster.client_of(&cluster.leader().await);
     let namespace = cluster.namespace("measured").await;
     let maps = format!("/api/v1/namespaces/{namespace}/configmaps");
@@ -367,11 +376,8 @@ async fn a_trace_follows_a_request_to_the_leader() {
 }
 
 /// `barque cluster top`, once.
-#[tokio::test(flavor = "multi_thread")]
-async fn top_shows_all_masters() {
-    let cluster = Cluster::start(Options::simulated(1)).await;
-    cluster.await_nodes(1).await;
-    let text = eventually("one of them leads", || async {
+async fn top_shows_all_masters(cluster: &Cluster) {
+    let text = eventually_by_command("one of them leads", || async {
         let mut command = tokio::process::Command::new(process::barque());
         command.args(["cluster", "top", "--once", "--kubeconfig"]).arg(cluster.kubeconfig());
         let output = process::run(command, b"", barque_tests::wait::DEADLINE).await.unwrap();
@@ -390,7 +396,7 @@ async fn top_shows_all_masters() {
 /// What `barque cluster certs` tells of all masters; it leaves out those that do
 /// not answer in time.
 async fn certificates(cluster: &Cluster) -> Value {
-    eventually("all masters tell of their certificates", || async {
+    eventually_by_command("all masters tell of their certificates", || async {
         let mut command = tokio::process::Command::new(process::barque());
         command.args(["cluster", "certs", "--json", "--kubeconfig"]).arg(cluster.kubeconfig());
         let output = process::run(command, b"", barque_tests::wait::DEADLINE).await?;
@@ -405,11 +411,8 @@ async fn certificates(cluster: &Cluster) -> Value {
 
 /// `barque cluster certs`: masters and agents, from anywhere. And a renewed
 /// certificate is shown to new connections while old ones go on.
-#[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_shown_and_taken_without_a_restart() {
-    let cluster = Cluster::start(Options::simulated(1)).await;
-    cluster.await_nodes(1).await;
-    let before = certificates(&cluster).await;
+async fn certificates_are_shown_and_taken_without_a_restart(cluster: &Cluster) {
+    let before = certificates(cluster).await;
     let of = |all: &Value, master: &str, role: &str| {
         let list = all[master]["certificates"].as_array().unwrap().clone();
         list.into_iter().find(|certificate| certificate["role"] == role).unwrap()
@@ -442,7 +445,7 @@ async fn certificates_are_shown_and_taken_without_a_restart() {
         if names.contains("renewed.example.com") { Ok(()) } else { Err("they are not".to_owned()) }
     })
     .await;
-    let after = certificates(&cluster).await;
+    let after = certificates(cluster).await;
     assert_ne!(of(&after, "m1", "master")["fingerprint"], of(&before, "m1", "master")["fingerprint"]);
     assert_eq!(of(&after, "m2", "master")["fingerprint"], of(&before, "m2", "master")["fingerprint"]);
     // Peers speak with it as well: it goes on taking part.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use barque_tests::kubeconfig::Kubeconfig;
-use barque_tests::wait::DEADLINE;
+use barque_tests::wait::{DEADLINE, eventually_by_command};
 use barque_tests::{Client, Cluster, Member, Options, Watch, eventually, process};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair, date_time_ymd};
 use serde_json::json;
@@ -35,7 +35,7 @@ async fn expect_refusal(cluster: &Cluster, kind: &str, what: &str, why: &str) {
 }
 
 async fn await_listed(cluster: &Cluster, row: &str) {
-    eventually(row, || async {
+    eventually_by_command(row, || async {
         let list = barque(cluster, &["cluster", "revocations"]).await?;
         let words = list.split_whitespace().collect::<Vec<_>>().join(" ");
         if words.contains(row) && !words.contains("cannot enforce") { Ok(()) } else { Err(list) }
@@ -232,7 +232,7 @@ async fn a_member_is_revoked_everywhere_unless_that_breaks_the_quorum() {
     expect_refusal(&cluster, "member", "m2", "the cluster would stop").await;
 
     let watches = [clients[0].watch(WATCH).await.unwrap(), clients[1].watch(WATCH).await.unwrap()];
-    eventually("m3 is revoked", || revoke(&cluster, "member", "m3")).await;
+    eventually_by_command("m3 is revoked", || revoke(&cluster, "member", "m3")).await;
     for (client, watch) in clients.iter().zip(watches) {
         await_end(watch).await;
         await_status(client, "/api/v1/secrets", 403).await;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use barque_tests::docker::{self, IMAGE};
 use barque_tests::kubectl::{self, Kubectl};
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{Cluster, Options, Suite, eventually, process, skip_unless};
 use serde_json::{Value, json};
 
@@ -90,7 +91,7 @@ async fn job_completes(k: &Kubectl) {
     }
     let shown = k.ok("get job pi").await;
     assert!(shown.contains("Complete") && shown.contains("5/5"), "{shown}");
-    eventually("events tell of it", || async {
+    eventually_by_command("events tell of it", || async {
         let described = k.ok("describe job pi").await;
         let right = described.contains("SuccessfulCreate") && described.contains("Job completed");
         if right { Ok(()) } else { Err(described) }
@@ -134,7 +135,7 @@ async fn job_suspended(k: &Kubectl) {
 async fn job_ttl(k: &Kubectl) {
     apply(k, &job("brief", 0, json!({"ttlSecondsAfterFinished": 1}))).await;
     k.ok("wait --for=delete job/brief --timeout=120s").await;
-    eventually("its Pods go with it", || async {
+    eventually_by_command("its Pods go with it", || async {
         let left = pods(k, "job-name=brief").await;
         if left.is_empty() { Ok(()) } else { Err(format!("{} Pods", left.len())) }
     })
@@ -147,7 +148,7 @@ async fn cron_job(k: &Kubectl) {
         "jobTemplate": {"spec": job("tick", 0, json!({}))["spec"]},
     });
     apply(k, &json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "tick"}, "spec": spec})).await;
-    eventually("a run has succeeded", || async {
+    eventually_by_command("a run has succeeded", || async {
         let tick = object(k, "cronjob tick").await;
         let status = &tick["status"];
         let done = status["lastSuccessfulTime"].is_string() && status["lastScheduleTime"].is_string();
@@ -196,7 +197,7 @@ async fn stateful_set(k: &Kubectl) {
     assert!(pods(k, "app=db").await.iter().all(|pod| image(pod) == "example.com/app:1"));
 
     k.ok("scale statefulset/db --replicas=1").await;
-    eventually("the last ones go", || async {
+    eventually_by_command("the last ones go", || async {
         let left = names(&pods(k, "app=db").await);
         if left == ["db-0"] { Ok(()) } else { Err(format!("{left:?}")) }
     })
@@ -239,7 +240,7 @@ async fn replication_controller(k: &Kubectl) {
     });
     apply(k, &controller).await;
     k.ok("scale rc/old --replicas=3").await;
-    eventually("three are ready", || async {
+    eventually_by_command("three are ready", || async {
         let status = object(k, "rc old").await["status"].clone();
         if status["readyReplicas"] == 3 { Ok(()) } else { Err(status.to_string()) }
     })
@@ -281,7 +282,7 @@ async fn leader_dies(cluster: &Cluster, k: &Kubectl) {
 async fn on_docker() {
     skip_unless!(kubectl::available(), "kubectl");
     skip_unless!(docker::available().await, "Docker and busybox-static");
-    let cluster = Cluster::start(Options::docker()).await;
+    let cluster = Cluster::start(Options { masters: 1, ..Options::docker() }).await;
     cluster.await_nodes(1).await;
     let k = Kubectl::new(&cluster);
     let real = |name: &str, policy: &str, command: &str, spec: Value| {
@@ -391,7 +392,7 @@ async fn on_docker_through_the_death_of_a_leader() {
     }
     let known: BTreeSet<String> = members.iter().chain(&daemons).flat_map(docker::container_ids).collect();
     await_containers(&namespace, "barque.io/container=main", &known).await;
-    eventually("a run has succeeded", || async {
+    eventually_by_command("a run has succeeded", || async {
         let status = object(&k, "cronjob tick").await["status"].clone();
         if status["lastSuccessfulTime"].is_string() { Ok(()) } else { Err(status.to_string()) }
     })
@@ -406,7 +407,7 @@ async fn on_docker_through_the_death_of_a_leader() {
 async fn await_containers(namespace: &str, label: &str, expected: &BTreeSet<String>) {
     let ours = format!("--filter=label=barque.io/namespace={namespace}");
     let labelled = format!("--filter=label={label}");
-    eventually("Docker runs what Pods say", || async {
+    eventually_by_command("Docker runs what Pods say", || async {
         let listed = docker::docker(&["ps", "--quiet", "--no-trunc", &ours, &labelled]).await?;
         let running: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
         if running == *expected { Ok(()) } else { Err(format!("{running:?} instead of {expected:?}")) }
@@ -438,7 +439,7 @@ async fn services(k: &Kubectl) {
     let address = object(k, "service names").await["spec"]["clusterIP"].as_str().unwrap().to_owned();
     let variable = k.args(&["exec", "client", "--", "sh", "-c", "echo $NAMES_SERVICE_HOST"]).await.ok();
     assert_eq!(variable.trim(), address);
-    eventually("the Service has a name", || async {
+    eventually_by_command("the Service has a name", || async {
         let found = k.run("exec client -- nslookup names.default.svc.cluster.local").await;
         if found.stdout.contains(&address) { Ok(()) } else { Err(format!("{found:?}")) }
     })
@@ -461,7 +462,7 @@ async fn services(k: &Kubectl) {
     everybody(0).await;
     let own = pods(k, "app=names").await[0]["metadata"]["name"].as_str().unwrap().to_owned();
     let ask = format!("nc -w 5 {address} 80 </dev/null");
-    eventually("a Pod reaches itself", || async {
+    eventually_by_command("a Pod reaches itself", || async {
         let answer = k.args(&["exec", &own, "--", "sh", "-c", &ask]).await;
         if answer.stdout.trim() == own { Ok(()) } else { Err(format!("{answer:?}")) }
     })
