@@ -32,6 +32,10 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 const TRANSFER_PAUSE: Duration = Duration::from_millis(500);
 /// For a request on a kept connection, which may lead to a host that has lost power meanwhile.
 const KEPT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first major version of Docker on which agents mount namespaces.
+const MOUNTS_NAMESPACES_SINCE: u32 = 24;
+/// The first one whose default is the containerd image store.
+const CONTAINERD_STORE_SINCE: u32 = 29;
 
 /// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs. Version 0.1.0 rejects it.
 pub fn fencing_config(lease: Duration) -> String {
@@ -107,8 +111,9 @@ pub struct Plan {
     pub environment: Vec<(&'static str, &'static str)>,
     /// Whether the hosts have [data disks](Bed::start_with_data_disks), which disk faults need.
     pub data_disks: bool,
-    /// Whether the hosts run [`tools::DOCKER`]. Not with data disks or systemd.
-    pub current_docker: bool,
+    /// Whether the hosts run the machine's own `dockerd`, which is 20.10 on Debian 12, instead of `$BARQUE_DOCKERD`.
+    /// Pods get sandbox containers even if it is newer. Not with data disks or systemd.
+    pub old_docker: bool,
 }
 
 impl Plan {
@@ -118,8 +123,32 @@ impl Plan {
     }
 }
 
+fn is_current_docker_selected() -> bool {
+    std::env::var_os("BARQUE_DOCKERD").is_some_and(|path| Path::new(&path) == tools::DOCKER.path())
+}
+
+/// Whether hosts run [`tools::DOCKER`] by default, as under `make`. If not, that is reported with [`crate::missing`].
+pub fn has_current_docker() -> bool {
+    let needed = format!("BARQUE_DOCKERD={}, which make sets", tools::DOCKER.path().display());
+    barque_prerequisites::check(is_current_docker_selected(), &needed)
+}
+
+/// A script for `sh -e` on a node. It fails unless Docker has the containerd image store, and the running containers
+/// with a label such as `pod=web` or `namespace=shop` all have mounted namespaces. There must be one.
+pub fn current_engine_check(label: &str) -> String {
+    format!(
+        "set -x; docker info -f '{{{{.DriverStatus}}}}' | grep io.containerd.snapshotter
+         used=$(docker inspect -f '{{{{.HostConfig.Runtime}}}}' $(docker ps -q -f label=barque.io/{label}) | sort -u)
+         test \"$used\" = io.containerd.barque.v2"
+    )
+}
+
 /// Whether hosts can run here. If not, that is reported with [`crate::missing`].
 pub async fn available() -> bool {
+    // Without root nothing is fetched, and the next check names the cause.
+    if is_current_docker_selected() && Bed::check(false).is_ok() && !tools::DOCKER.available() {
+        return false;
+    }
     if let Err(error) = Bed::check(true) {
         crate::missing(&format!("test hosts ({error})"));
         return false;
@@ -178,8 +207,12 @@ impl Hosts {
     }
 
     async fn boot(plan: Plan, with_systemd: bool) -> Option<Self> {
-        if !available().await || (plan.current_docker && !tools::DOCKER.available()) {
+        if !available().await {
             return None;
+        }
+        if plan.old_docker {
+            assert!(!plan.data_disks && !with_systemd, "hosts with data disks or systemd run $BARQUE_DOCKERD");
+            barque_prerequisites::check(process::on_path("dockerd"), "the machine's own dockerd").then_some(())?;
         }
         if plan.data_disks
             && let Err(error) = Bed::check_data_disks()
@@ -195,7 +228,7 @@ impl Hosts {
         let bed = match (plan.data_disks, with_systemd) {
             (true, _) => Bed::start_with_data_disks(options, with_systemd),
             (false, true) => Bed::start_with_systemd(options),
-            (false, false) if plan.current_docker => Bed::start_with_dockerd(options, tools::DOCKER.path()),
+            (false, false) if plan.old_docker => Bed::start_with_dockerd(options, "dockerd".into()),
             (false, false) => Bed::start(options),
         };
         let bed = bed.expect("the hosts boot");
@@ -223,8 +256,38 @@ impl Hosts {
             let token = self.barque("h1", &["cluster", "token", "create", "--role", role]).await.ok();
             self.barque(host, &[&[join, token.trim(), "--server", &server][..], &identity[..]].concat()).await.ok();
         }
+        // On an older Docker the agent must fall back by itself. Version 0.3.0 would reject `false`.
+        if daemon == Daemon::Agent && self.plan.old_docker && self.docker_major(host).await >= MOUNTS_NAMESPACES_SINCE {
+            self.configure(host, daemon, "mountNamespaces: null");
+        }
         if let Some(yaml) = config {
             self.configure(host, daemon, yaml);
+        }
+    }
+
+    async fn docker_major(&self, host: &str) -> u32 {
+        let version = self.sh(host, "docker version -f '{{.Server.Version}}'").await.ok();
+        version.split('.').next().and_then(|major| major.parse().ok()).expect("Docker's version begins with a number")
+    }
+
+    /// Asserts that a host has the image store that [`Plan::old_docker`] stands for, and that its running Pods with
+    /// a [label](current_engine_check) have that kind of sandbox. An agent falls back to containers without failing.
+    pub async fn assert_engine(&self, host: &str, label: &str) {
+        if self.plan.old_docker {
+            let sandboxes = format!("docker ps -q -f label=barque.io/{label} -f label=barque.io/container=POD");
+            assert_ne!(self.sh(host, &sandboxes).await.ok(), "", "{label} has no sandbox container on {host}");
+            if self.docker_major(host).await < CONTAINERD_STORE_SINCE {
+                let store = self.sh(host, "docker info -f '{{.DriverStatus}}'").await.ok();
+                assert!(!store.contains("io.containerd.snapshotter"), "{host} lacks the classic image store: {store}");
+            } else {
+                barque_prerequisites::not_run("the classic image store needs a machine with Docker 28 or older");
+            }
+        } else if has_current_docker() {
+            let output = self.sh(host, &current_engine_check(label)).await;
+            if !output.status.success() {
+                let doctor = self.barque(host, &["doctor"]).await.stdout;
+                panic!("{output:?}\n{doctor}");
+            }
         }
     }
 

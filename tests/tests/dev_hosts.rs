@@ -7,7 +7,7 @@ use std::process::Output;
 
 use barque_tests::docker::IMAGE;
 use barque_tests::kubectl::Kubectl;
-use barque_tests::wait::DEADLINE;
+use barque_tests::wait::{DEADLINE, eventually_by_command};
 use barque_tests::{Cluster, Options, eventually, hosts, process};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -67,6 +67,10 @@ async fn pods_connect_across_hosts_and_a_kill_leaves_nothing_behind() {
         kubectl.apply(&pod.to_string()).await;
     }
     kubectl.ok("wait --for=condition=Ready --timeout=120s pod/near pod/far").await;
+    if hosts::has_current_docker() {
+        let checked = dev(&cluster, &["exec", "h3", "--", "sh", "-ec", &hosts::current_engine_check("pod=far")]).await;
+        assert!(checked.status.success(), "{checked:?}");
+    }
     let far = kubectl.ok("get pod far -o jsonpath={.status.podIP}").await;
     assert!(far.starts_with("10.244."), "{far}");
     let fetch = format!("exec near -- timeout 2 wget -qO- http://{far}/");
@@ -74,12 +78,12 @@ async fn pods_connect_across_hosts_and_a_kill_leaves_nothing_behind() {
         let output = kubectl.run(&fetch).await;
         if output.stdout == "far\n" { Ok(()) } else { Err(format!("{output:?}")) }
     };
-    eventually("a Pod reaches one in another zone", connects).await;
+    eventually_by_command("a Pod reaches one in another zone", connects).await;
 
     let knock = format!("echo | timeout 2 busybox nc {} 6443", addresses[2]);
     for (order, reachable) in [("unplug", false), ("plug", true)] {
         assert!(dev(&cluster, &[order, "m3"]).await.status.success());
-        eventually(order, || async {
+        eventually_by_command(order, || async {
             let output = dev(&cluster, &["exec", "h1", "--", "sh", "-c", &knock]).await;
             if output.status.success() == reachable { Ok(()) } else { Err(format!("{output:?}")) }
         })

@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
-use barque_tests::wait::eventually;
+use barque_tests::wait::{eventually, eventually_by_command};
 use barque_tests::{docker, process};
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
@@ -44,7 +44,7 @@ fn lookup(server: SocketAddr, service: &str) -> Result<[Option<IpAddr>; 2], Box<
 
 /// Waits until the host has exactly `count` DNS processes, and returns their PIDs there.
 async fn dns_processes(hosts: &Hosts, count: usize) -> String {
-    eventually("the number of DNS processes", || async {
+    eventually_by_command("the number of DNS processes", || async {
         let pids = hosts.sh(HOST, "grep -lsxz dns-serve[r] /proc/[0-9]*/cmdline | cut -d/ -f3").await.ok();
         if pids.lines().count() == count { Ok(pids.trim().to_owned()) } else { Err(pids) }
     })

@@ -42,7 +42,7 @@ async fn shows(kubectl: &Kubectl, arguments: &str, expected: &[&str]) {
 async fn serves(hosts: &Hosts, node: &str, url: &str, expected: &str) {
     let (ca, address) = (hosts.bed().dir().join("shop.crt"), hosts.ipv4(node));
     let request = format!("curl -sS -m 5 --cacert {} --connect-to ::{address}: {url}", ca.display());
-    eventually(&request, || async {
+    eventually_by_command(&request, || async {
         let output = hosts.sh("h4", &request).await;
         if output.stdout.trim() == expected { Ok(()) } else { Err(format!("{output:?}")) }
     })

@@ -46,6 +46,7 @@ async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
     // From the archive: once a Pod needs it, another node would supply a copy.
     site.until("h2", "docker image inspect app:1.4").await;
     start_pods(&site).await;
+    site.hosts.assert_engine("h4", "pod=writer").await;
     repeating_is_harmless(&site).await;
     a_blocked_tunnel_is_found(&site).await;
     quorum_is_kept_and_services_start_at_boot(&site).await;

@@ -2,8 +2,8 @@
 //! that directory are tested instead of new ones.
 
 use barque_tests::hosts::{Hosts, NO_EVICTION, Plan, Role};
-use barque_tests::wait::DEADLINE;
-use barque_tests::{docker, eventually, process, tools, workspace_root};
+use barque_tests::wait::{DEADLINE, eventually_by_command};
+use barque_tests::{docker, process, tools, workspace_root};
 use tokio::process::Command;
 
 /// A host shares `/usr` with this machine until it has an overlay.
@@ -45,7 +45,7 @@ async fn packages_run_a_pod_and_keep_data_on_removal() {
     sh("test ! -e /etc/needrestart/conf.d/barque-install.conf").await;
     let run = format!("kubectl run hello --image {} --command -- sh -c 'echo packaged; sleep 3600'", docker::IMAGE);
     for script in [run.as_str(), "kubectl logs hello | grep -x packaged"] {
-        eventually(script, || async {
+        eventually_by_command(script, || async {
             let output = hosts.sh("h1", script).await;
             if output.status.success() { Ok(()) } else { Err(output.stderr) }
         })

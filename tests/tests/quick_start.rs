@@ -2,7 +2,8 @@
 
 use barque_tests::hosts::{Hosts, Plan, Role};
 use barque_tests::markdown::{Command, Page};
-use barque_tests::{data, docker, eventually, process, tools};
+use barque_tests::wait::eventually_by_command;
+use barque_tests::{data, docker, process, tools};
 use regex::Regex;
 
 /// Commands that a reader would repeat until the cluster has settled. All others must work at once.
@@ -39,7 +40,7 @@ async fn follow(path: &str, headings: &[&str]) {
     let page = Page::read(path);
     for command in headings.iter().flat_map(|heading| page.commands(heading)) {
         if QUERIES.iter().any(|query| command.text.starts_with(query)) {
-            eventually(&command.text, || run(&hosts, &command)).await;
+            eventually_by_command(&command.text, || run(&hosts, &command)).await;
         } else {
             assert_eq!(run(&hosts, &command).await, Ok(()), "{path}: {}", command.text);
         }

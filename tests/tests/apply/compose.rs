@@ -2,6 +2,7 @@
 
 use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
 use barque_tests::hosts::{Hosts, Plan};
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{data, eventually, process};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -16,7 +17,7 @@ async fn a_compose_application_runs() {
         let lines = output.ok();
         assert_eq!(lines.matches(" configured").count(), changed, "{lines}");
         let expected = format!("hello, world|$(GREETING) costs 5$|yes|EUR|1000|{key}|7 apples\n");
-        eventually("the published port serves the page", || async {
+        eventually_by_command("the published port serves the page", || async {
             let output = hosts.sh("h3", &fetch).await;
             if output.stdout == expected { Ok(()) } else { Err(output.stdout + &output.stderr) }
         })

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use barque_tests::hosts::Role::{MasterAndNode, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
-use barque_tests::wait::eventually;
+use barque_tests::wait::{eventually, eventually_by_command};
 use barque_tests::webhook_pod;
 use serde_json::json;
 
@@ -35,7 +35,7 @@ async fn every_response_is_right_while_masters_and_agents_are_killed() {
 
     let script =
         NODES.map(|node| format!("timeout 20 busybox wget -qO- http://{}:30080/\n", hosts.ipv4(node))).concat();
-    eventually("the application answers", || async {
+    eventually_by_command("the application answers", || async {
         let output = hosts.sh("h4", &script.repeat(5)).await;
         if output.stdout == RESPONSE.repeat(15) { Ok(()) } else { Err(output.stdout + &output.stderr) }
     })

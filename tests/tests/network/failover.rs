@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_chaos::observer::at_fixed_rate;
 use barque_tests::hosts::Role::{MasterAndNode, Outside};
 use barque_tests::hosts::{Daemon, Hosts, Plan};
-use barque_tests::wait::{eventually, eventually_by_command, wait_for};
+use barque_tests::wait::{eventually, eventually_by_command, poll};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
@@ -122,7 +122,7 @@ async fn maintenance_fails_no_request() {
         until(&hosts, "h1", "kubectl get node h3 -o jsonpath={.spec.taints} | grep NoExecute").await;
         // The Pods of a dead machine would go 6 s after the taint.
         let changed = || async { Some(kubectl.ok(containers).await).filter(|now| *now != before).ok_or(()) };
-        assert_eq!(wait_for(Duration::from_secs(10), changed).await, Err(()));
+        assert_eq!(poll(Duration::from_secs(10), Duration::from_secs(2), changed).await, Err(()));
         hosts.start("h3", Daemon::Agent);
         prints(&hosts, "h1", "get deployment web -o jsonpath={.status.readyReplicas}", "3").await;
     })

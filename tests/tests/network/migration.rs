@@ -14,7 +14,8 @@ use super::{condition, pod, service, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_dockers_bridge_moves_node_by_node() {
-    let mut plan = Plan { program: process::previous_barque(), ..Plan::new(&[MasterAndNode, Node, Outside]) };
+    let mut plan =
+        Plan { old_docker: true, program: process::previous_barque(), ..Plan::new(&[MasterAndNode, Node, Outside]) };
     if plan.program.is_none() {
         barque_prerequisites::not_run("the upgrade before the migration needs the last release: make test-mixed");
     }
@@ -71,6 +72,7 @@ async fn a_cluster_on_dockers_bridge_moves_node_by_node() {
     outside.reaches(h2, 30002, &["b"]).await;
     a.fails(to_b, 80, ErrorKind::ConnectionRefused).await;
     let [b] = migrate("b", "h2").await;
+    hosts.assert_engine("h2", "pod=b").await;
     assert_eq!(a.reaches(to_b, 80, &["b"]).await.client, a.ips[0]);
     outside.reaches(h1, 30002, &["b"]).await;
     eventually("no problem is left", || async {

@@ -133,6 +133,7 @@ async fn pods_in_routed_zones_reach_each_other_and_nobody_forges_a_source() {
     let restarted = "kubectl wait pod/c --timeout=20s --for=jsonpath='{.status.containerStatuses[0].restartCount}'=1";
     until(&hosts, "h1", restarted).await;
     let c = Echo::in_pod(&hosts, "default", "c").await;
+    hosts.assert_engine("h2", "pod=c").await;
     full_mesh(&[&a, &c]).await;
     until(&hosts, "h2", &count(1)).await;
 

@@ -84,13 +84,15 @@ async fn a_running_cluster_switches_to_wireguard_and_never_falls_back() {
     }
     let start = Instant::now();
     let step = |what: &str| eprintln!("{:>4} s: {what}", start.elapsed().as_secs());
-    let Some(hosts) = Hosts::launch(Plan { routed: true, ..dual_stack(&[MasterAndNode, Node]) }).await else { return };
+    let plan = Plan { routed: true, old_docker: true, ..dual_stack(&[MasterAndNode, Node]) };
+    let Some(hosts) = Hosts::launch(plan).await else { return };
     // A slow machine must not turn a restart into an eviction.
     let lasting = |mut pod: Value| {
         pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
         pod
     };
     let [a, b] = Echo::pods(&hosts, [pod("a", "h1"), pod("b", "h2")].map(lasting)).await;
+    hosts.assert_engine("h2", "pod=b").await;
     let ports = json!([{"name": "echo", "port": 80}, {"name": "lasting", "port": LASTING_PORT}]);
     let to_b = service(&hosts, "b", json!({"selector": {"name": "b"}, "ports": ports})).await[0];
     a.reaches(to_b, 80, &["b"]).await;

@@ -19,7 +19,7 @@ async fn a_partitioned_writer_is_replaced_without_overlap_and_spares_its_host() 
     // On an overloaded machine Docker may miss the agent's time to stop, and a reset is then correct.
     for _ in 0..3 {
         let roles = [Role::MasterAndNode, Role::Node];
-        let plan = Plan { agent_config: Some(hosts::fencing_config(LEASE)), ..Plan::new(&roles) };
+        let plan = Plan { old_docker: true, agent_config: Some(hosts::fencing_config(LEASE)), ..Plan::new(&roles) };
         let Some(hosts) = Hosts::launch(plan).await else { return };
         if fails_over_without_reset(&Node { hosts }).await {
             return;
@@ -36,6 +36,7 @@ async fn fails_over_without_reset(node: &Node) -> bool {
     let format = "'{{.State.Running}} {{.State.StartedAt}}'";
     let inspect = format!("docker inspect --format {format} {}", docker::container_ids(&bystander)[0]);
     let started = node.hosts.sh("h2", &inspect).await.ok();
+    node.hosts.assert_engine("h2", "pod=bystander").await;
 
     let records = || -> Vec<String> {
         let log = std::fs::read_to_string(bed.shared_dir().join("log")).unwrap_or_default();

@@ -8,8 +8,9 @@ const IDLE: &str = "exec sleep 900";
 
 #[tokio::test]
 async fn pods_start_and_end_as_under_a_kubelet() {
-    let Some(node) = Node::launch("").await else { return };
-    let node = &node;
+    let plan = Plan { old_docker: true, ..Plan::new(&[Role::MasterAndNode]) };
+    let Some(hosts) = Hosts::launch(plan).await else { return };
+    let node = &Node { hosts };
     futures::future::join_all([
         hooks_begin_together_and_sidecars_end_last(node).boxed_local(),
         a_shorter_grace_period_ends_a_hook(node).boxed_local(),
@@ -77,6 +78,7 @@ async fn a_shorter_grace_period_ends_a_hook(node: &Node) {
 
 async fn a_forced_deletion_does_not_wait(node: &Node) {
     let pod = node.run(&pod("forced", IDLE, json!({"terminationGracePeriodSeconds": 900}), json!({}))).await;
+    node.hosts.assert_engine(HOST, "pod=forced").await;
     node.kubectl().ok("delete pod forced --force").await;
     node.until(&format!("docker inspect {} 2>&1 | grep -i 'no such'", main_id(&pod))).await;
 }

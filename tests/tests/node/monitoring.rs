@@ -7,6 +7,7 @@ use std::time::Duration;
 use barque_tests::hosts::Daemon;
 use barque_tests::kubeconfig::Access;
 use barque_tests::ports::PortRange;
+use barque_tests::wait::eventually_by_command;
 use barque_tests::{process, tools};
 use http::Method;
 use tokio::process::Command;
@@ -127,12 +128,13 @@ async fn statistics(node: &Node, token: &str) {
         "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
     node.run(&pod("busy", "httpd; while :; do :; done", spec, container)).await;
     let proxied = format!("/api/v1/nodes/{HOST}/proxy/stats/summary");
-    let summary = node
-        .wait_at(&proxied, "has the Pod", |summary| {
-            summary["pods"][0]["volume"][0]["pvcRef"]["name"] == "data"
-                && summary["pods"][0]["containers"][0]["cpu"]["usageNanoCores"].as_u64() > Some(0)
-        })
-        .await;
+    let summary = eventually_by_command("the summary has the Pod", || async {
+        let summary = node.hosts.get(&proxied).await?;
+        let has_pod = summary["pods"][0]["volume"][0]["pvcRef"]["name"] == "data"
+            && summary["pods"][0]["containers"][0]["cpu"]["usageNanoCores"].as_u64() > Some(0);
+        if has_pod { Ok(summary) } else { Err(summary.to_string()) }
+    })
+    .await;
     assert!(summary["node"]["runtime"]["imageFs"]["capacityBytes"].as_u64() > Some(0), "{summary}");
     let short = node.hosts.get(&format!("{proxied}?only_cpu_and_memory=true")).await.unwrap();
     assert!(short["node"]["cpu"].is_object() && short["node"]["fs"].is_null(), "{short}");
@@ -179,7 +181,7 @@ async fn prometheus(node: &Node, token: &str) {
     let client =
         Client::new(&Access { server: format!("http://{address}"), tls: None, anonymous_tls: None, token: None });
     for query in QUERIES {
-        eventually(query, || async {
+        eventually_by_command(query, || async {
             let request = client.request(Method::POST, "/api/v1/query");
             let response = request.body("application/x-www-form-urlencoded", format!("query={query}")).send().await;
             let response = response.map_err(|error| error.to_string())?;

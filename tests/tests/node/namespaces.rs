@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use barque_tests::hosts::fencing_config;
+use barque_tests::hosts::{fencing_config, has_current_docker};
 use barque_tests::process;
 use futures::future::join_all;
 
@@ -39,8 +39,10 @@ async fn start_master(node: &Node) {
 
 #[tokio::test]
 async fn pods_need_no_sandbox_container_and_fail_closed() {
-    let plan =
-        Plan { current_docker: true, agent_config: Some(fencing_config(LEASE)), ..Plan::new(&[Role::MasterAndNode]) };
+    if !has_current_docker() {
+        return;
+    }
+    let plan = Plan { agent_config: Some(fencing_config(LEASE)), ..Plan::new(&[Role::MasterAndNode]) };
     let Some(hosts) = Hosts::launch(plan).await else { return };
     let node = &Node { hosts };
     let pods = [
@@ -52,6 +54,7 @@ async fn pods_need_no_sandbox_container_and_fail_closed() {
     join_all(pods.iter().map(|pod| node.run(pod))).await;
     let doctor = node.hosts.barque(HOST, &["doctor"]).await.stdout;
     assert!(doctor.contains("new sandboxes are mounted namespaces"), "{doctor}");
+    node.hosts.assert_engine(HOST, "namespace=default").await;
     assert_eq!(node.sh(SANDBOX_CONTAINERS).await.ok(), "");
 
     a_restart_keeps_the_namespaces(node).await;
@@ -60,7 +63,7 @@ async fn pods_need_no_sandbox_container_and_fail_closed() {
     dockers_restart_ends_the_sandbox(node).await;
     nothing_starts_by_hand_after_a_reboot(node).await;
     turning_it_off_restarts_nothing(node).await;
-    a_rollback_replaces_the_sandbox(node).await;
+    a_rollback_keeps_or_replaces_the_sandbox(node).await;
 }
 
 async fn a_restart_keeps_the_namespaces(node: &Node) {
@@ -137,7 +140,8 @@ async fn turning_it_off_restarts_nothing(node: &Node) {
     assert_eq!(node.sh(&format!("echo {}", running("unique"))).await.ok(), before);
 }
 
-async fn a_rollback_replaces_the_sandbox(node: &Node) {
+/// Releases before 0.4.0 know only sandbox containers.
+async fn a_rollback_keeps_or_replaces_the_sandbox(node: &Node) {
     let Some(previous) = process::previous_barque() else {
         barque_prerequisites::not_run("the rollback needs the last release: make test-mixed");
         return;
@@ -146,6 +150,21 @@ async fn a_rollback_replaces_the_sandbox(node: &Node) {
     node.hosts.stop(HOST, Daemon::Agent).await;
     node.hosts.set_program(HOST, &previous);
     node.hosts.start(HOST, Daemon::Agent);
-    node.until(&format!("{SANDBOX_CONTAINERS} -f label=barque.io/pod=unique | grep .")).await;
-    assert_eq!(node.sh(&format!("docker ps -q -f id={old}")).await.ok(), "", "it stops before the new sandbox exists");
+    let version = node.hosts.barque(HOST, &["--version"]).await.ok();
+    if ["barque 0.1.", "barque 0.2.", "barque 0.3."].into_iter().any(|release| version.starts_with(release)) {
+        node.until(&format!("{SANDBOX_CONTAINERS} -f label=barque.io/pod=unique | grep .")).await;
+        assert_eq!(
+            node.sh(&format!("docker ps -q -f id={old}")).await.ok(),
+            "",
+            "it stops before the new sandbox exists"
+        );
+    } else {
+        // By then the agent has acted on the Pods that it found.
+        node.run(&pod("rolled-back", IDLE, json!({}), json!({}))).await;
+        let unique = node.wait("unique", "is ready", is_ready).await;
+        let address = unique["status"]["podIP"].as_str().unwrap();
+        node.until(&format!("kubectl exec unique -- true; busybox ping -c 1 -W 1 {address}")).await;
+        assert_eq!(node.sh(&format!("echo {}", running("unique"))).await.ok(), old);
+        node.hosts.assert_engine(HOST, "pod=unique").await;
+    }
 }

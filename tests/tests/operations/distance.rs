@@ -3,7 +3,8 @@
 use std::process::Output;
 use std::time::Duration;
 
-use barque_tests::{Cluster, Options, eventually, hosts, process};
+use barque_tests::wait::eventually_by_command;
+use barque_tests::{Cluster, Options, hosts, process};
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -56,7 +57,7 @@ async fn a_drill_runs_without_a_fault_and_then_loses_a_distant_zone() {
     assert_eq!(output.status.success(), steady["elections"].as_u64().unwrap() == 0, "{output:?}");
 
     step("the masters measure the distance");
-    eventually("a long round trip in the status", || async {
+    eventually_by_command("a long round trip in the status", || async {
         let output = barque(&cluster, "cluster status -o json").await;
         let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let members = status["members"].as_array().into_iter().flatten();

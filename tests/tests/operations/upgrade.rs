@@ -69,13 +69,15 @@ async fn bad_binaries_are_refused_or_rolled_back_and_a_good_one_survives_a_power
     let Some(site) = Site::boot(&[Role::Spare, Role::Master, Role::Master]).await else { return };
     let [a, b, c, _] = site.hosts.ipv4("h1").octets();
     let vip = format!("{a}.{b}.{c}.200");
+    // Stripped like a release's, the installed binary is quicker to copy, hash and compare.
+    site.sh("h1", r#"mkdir old; strip -o old/barque "$(readlink barque)"; ln -sf "$PWD/old/barque" barque"#).await.ok();
     site.install_three(&format!("--vip {vip}"), "--role master").await;
     let pod = format!("{KUBECTL} get pod app || {KUBECTL} run app --image {} --command -- sleep 9999", docker::IMAGE);
     site.until("h1", &pod).await;
     site.until("h1", &format!("{KUBECTL} get pod app | grep Running")).await;
     let containers = site.sh("h1", CONTAINERS).await.ok();
     assert_ne!(containers, "");
-    let files = r#"strip -o new "$(readlink barque)"; echo new >>new; head -c 100000 new >truncated
+    let files = r#"cp old/barque new; echo new >>new; head -c 100000 new >truncated
         checks='case "$*" in *--version | *--check) exec /usr/local/bin/barque "$@" ;; esac'
         printf '#!/bin/sh\n%s\nexit 1\n' "$checks" >crashes
         printf '#!/bin/sh\n%s\nexec sleep 9999\n' "$checks" >hangs"#;

@@ -29,14 +29,19 @@ pub fn output(command: &mut Command, input: &str) -> Result<String, BedError> {
 }
 
 /// Polls a condition; false if it does not hold in time.
+pub fn wait_until(timeout: Duration, condition: impl FnMut() -> bool) -> bool {
+    wait_with_pause(timeout, POLL, condition)
+}
+
+/// As [`wait_until`], with another pause between attempts.
 #[allow(clippy::disallowed_methods, reason = "real processes take real time")]
-pub fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
+pub fn wait_with_pause(timeout: Duration, pause: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
     while !condition() {
         if Instant::now() > deadline {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(pause);
     }
     true
 }

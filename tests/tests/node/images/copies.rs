@@ -1,5 +1,6 @@
 //! Tags that are pinned to digests, and images that nodes copy from each other.
 
+use barque_tests::hosts::Plan;
 use barque_tests::site::assert_has;
 use barque_tests::tools;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ async fn a_revision_runs_the_same_bytes_on_any_node_even_without_its_registry() 
     if !tools::REGISTRY.available() {
         return;
     }
-    let Some(user) = Workstation::launch(false).await else { return };
+    let Some(user) = Workstation::launch(Plan::default()).await else { return };
     let registry = Registry::start(&user.cluster, &["private"]).await;
     // Pods need no Secret for what is below `open`.
     let config = logins(&format!("{}/open", registry.address), PASSWORD);

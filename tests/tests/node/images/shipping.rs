@@ -2,6 +2,7 @@
 
 use barque_chaos::{Fault, Program, inject};
 use barque_tests::Client;
+use barque_tests::hosts::Plan;
 use barque_tests::kubeconfig::Kubeconfig;
 use barque_tests::site::assert_has;
 use barque_tests::wait::eventually_by_command;
@@ -23,7 +24,7 @@ tar -c config layer manifest.json | docker load"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_built_image_is_shipped_kept_in_two_zones_and_private_to_its_namespace() {
-    let Some(user) = Workstation::launch(true).await else { return };
+    let Some(user) = Workstation::launch(Plan { data_disks: true, ..Plan::default() }).await else { return };
     let first = apply_builds_and_ships(&user).await;
     a_second_apply_changes_nothing(&user).await;
     let second = a_change_shows_in_the_diff_and_sends_little(&user).await;
@@ -38,6 +39,16 @@ async fn a_built_image_is_shipped_kept_in_two_zones_and_private_to_its_namespace
     a_wrong_architecture_is_refused(&user).await;
     a_corrupt_upload_is_refused(&user).await;
     a_full_disk_is_refused(&user).await;
+}
+
+/// The steps that depend on how Docker saves, loads and identifies an image.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_is_shipped_between_classic_stores() {
+    let Some(user) = Workstation::launch(Plan { old_docker: true, ..Plan::default() }).await else { return };
+    let first = apply_builds_and_ships(&user).await;
+    a_second_apply_changes_nothing(&user).await;
+    a_change_shows_in_the_diff_and_sends_little(&user).await;
+    a_rollback_survives_a_prune(&user, &first).await;
 }
 
 fn write_shop(user: &Workstation, page: &str, node: &str) {
@@ -112,6 +123,7 @@ async fn a_change_shows_in_the_diff_and_sends_little(user: &Workstation) -> Stri
     let image = user.image("shop").await;
     assert_has(&additions, &image);
     user.serves("shop", "h2", "two").await;
+    user.hosts().assert_engine("h2", "namespace=shop").await;
     image
 }
 

@@ -27,9 +27,10 @@ pub struct Workstation {
 }
 
 impl Workstation {
-    pub async fn launch(data_disks: bool) -> Option<Self> {
+    /// Sets the roles of the plan.
+    pub async fn launch(plan: Plan) -> Option<Self> {
         let started = Instant::now();
-        let plan = Plan { data_disks, ..Plan::new(&[Role::Spare, Role::Node, Role::Node, Role::Node]) };
+        let plan = Plan { roles: vec![Role::Spare, Role::Node, Role::Node, Role::Node], ..plan };
         let hosts = Hosts::bare(plan).await?;
         hosts.install(HOST, Daemon::Master).await;
         hosts.start(HOST, Daemon::Master);
