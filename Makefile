@@ -34,7 +34,7 @@ FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
 PREVIOUS := $(HOME)/.cache/barque/previous
-REV := 3b88641
+REV := 1d2dea7
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
 COMMANDS := $(HOME)/.cache/barque/commands

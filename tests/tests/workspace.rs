@@ -239,6 +239,21 @@ fn only_the_registry_names_internal_tables() {
     assert_eq!(naming, [Path::new("src/store/src/tables/registry.rs")]);
 }
 
+/// Keeps out a library whose public items could break unnoticed.
+#[test]
+fn the_api_guard_links_every_library() {
+    let metadata = metadata();
+    let packages = metadata["packages"].as_array().unwrap();
+    let guarded = dependencies(packages.iter().find(|package| package["name"] == "barque-released-api").unwrap(), true);
+    let names = packages.iter().map(|package| package["name"].as_str().unwrap());
+    let libraries: BTreeSet<String> = names
+        .filter(|name| workspace_root().join("src").join(short(name)).join("src/lib.rs").exists())
+        .map(str::to_owned)
+        .collect();
+    assert!(libraries.contains("barque-raft"), "{libraries:?}");
+    assert_eq!(&libraries - &guarded, BTreeSet::new(), "missing in tests/released-api/Cargo.toml");
+}
+
 /// Keeps out versions given twice and members that go their own way.
 #[test]
 fn members_share_versions_and_lints() {
