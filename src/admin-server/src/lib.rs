@@ -4,6 +4,9 @@
 pub mod cluster;
 pub mod leadership;
 pub mod operations;
+#[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
 pub mod support;
 pub mod timeline;
 pub mod unique_pods;

@@ -1,9 +1,12 @@
 //! The state files of released agents still load; see `docs/internals/packaging.md`.
 
 use std::fs;
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use crate::engine::{labels, namespaces};
+use crate::pods::model::spec_hash;
 use crate::state::StateFile;
 
 /// Files of an agent that encrypts its state.
@@ -68,4 +71,29 @@ fn encrypted_state_loads_whole_and_keeps_its_term_without_the_key() {
     state.objects.clear();
     assert_eq!((load(), load()), (state.clone(), state));
     assert_eq!(fs::read(path("damaged")).unwrap(), text);
+}
+
+#[tokio::test]
+async fn the_mounted_namespaces_of_a_released_agent_are_found() {
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+    let all = releases.map(|release| release.unwrap().path().join("applications"));
+    let dirs: Vec<_> = all.filter(|dir| dir.exists()).collect();
+    assert!(!dirs.is_empty(), "no release has applications");
+    for dir in dirs {
+        let read = |file: PathBuf| serde_json::from_slice::<Value>(&fs::read(file).unwrap()).unwrap();
+        let (data, container, pod) = (dir.join("node"), read(dir.join("container.json")), read(dir.join("pod.json")));
+        let label = |name: &str| container["Labels"][name].as_str().unwrap().to_owned();
+        let sandbox = namespaces::list(&data, &label(labels::UID)).await.unwrap().remove(0);
+        assert_eq!(sandbox.id, label(labels::SANDBOX_ID));
+        assert_eq!(namespaces::Mounts::of(&data, &sandbox.id).unwrap().0, sandbox.mounts.0);
+
+        // A record that cannot be decoded is taken for an empty one.
+        let (then, again) = (read(sandbox.mounts.0.join("record.json")), json!(sandbox.record));
+        for (field, value) in then.as_object().unwrap() {
+            assert_eq!(&again[field], value, "{field}");
+        }
+        // With another hash, an upgrade would restart the container.
+        let spec = serde_json::from_value(pod["spec"]["containers"][0].clone()).unwrap();
+        assert_eq!(spec_hash(&spec), label(labels::SPEC_HASH));
+    }
 }

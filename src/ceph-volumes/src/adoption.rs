@@ -66,3 +66,23 @@ pub fn adoption_hint(snapshot: &Snapshot) -> Option<String> {
     let has_volumes = snapshot.list("persistentvolumes", None).any(|record| is_writable_rbd(record.object()));
     has_volumes.then(|| format!("no Pod can start on a Ceph volume yet: once this cluster runs, {REMEDY}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_adoption_and_the_unfinished_creation_of_a_release_are_read() {
+        for (dir, snapshot) in crate::released::clusters() {
+            let volume = Object::from_value(crate::released::read_json(&dir.join("rbd-volume.json"))).unwrap();
+            let epoch = crate::released::values(&ADOPTIONS, &snapshot)[0].epoch;
+            assert_eq!([epoch, epoch + 1].map(|it| has_adopted(&snapshot, it).unwrap()), [true, false]);
+            assert_eq!([epoch, epoch + 1].map(|it| is_inherited(&volume, it)), [false, true]);
+            assert!(volume.finalizers().contains(&crate::plan::FINALIZER));
+
+            let creation = crate::released::values(&crate::plan::CREATIONS, &snapshot).remove(0);
+            assert_eq!(creation.pool, "rbd");
+            assert_eq!(volume.annotation(crate::plan::FSID), Some(creation.fsid.as_str()));
+        }
+    }
+}

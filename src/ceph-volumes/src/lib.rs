@@ -6,6 +6,9 @@ pub mod health;
 mod images;
 mod plan;
 mod provisioner;
+#[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
 mod routes;
 #[cfg(test)]
 mod tests;

@@ -90,4 +90,24 @@ mod tests {
         entries.insert(OWNER.to_owned(), "{".to_owned());
         assert!(Metadata::decode("1f", &entries).is_err());
     }
+
+    /// See `docs/internals/packaging.md`.
+    #[test]
+    fn an_image_of_a_release_has_its_owner() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("applications"));
+        let dirs: Vec<_> = all.filter(|dir| dir.exists()).collect();
+        assert!(!dirs.is_empty(), "no release has applications");
+        for dir in dirs {
+            let read = |name: &str| std::fs::read(dir.join(name)).unwrap();
+            let volume: serde_json::Value = serde_json::from_slice(&read("rbd-volume.json")).unwrap();
+            let annotations = &volume["metadata"]["annotations"];
+            let id = annotations[barque_api::rbd::IMAGE_ID].as_str().unwrap();
+            let entries: BTreeMap<String, String> = serde_json::from_slice(&read("rbd-metadata.json")).unwrap();
+            let metadata = Metadata::decode(id, &entries).unwrap();
+            assert_eq!(metadata.created.as_deref(), Some(id));
+            let epoch: u32 = annotations["barque.dev/rbd-epoch"].as_str().unwrap().parse().unwrap();
+            assert_eq!(metadata.owner.unwrap().epoch, epoch);
+        }
+    }
 }

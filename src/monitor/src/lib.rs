@@ -9,6 +9,9 @@ mod mute;
 mod outages;
 mod quorum;
 mod records;
+#[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
 mod sender;
 mod status;
 mod tracker;

@@ -77,4 +77,14 @@ mod tests {
         assert_eq!(current(&snapshot, at(59)).unwrap(), "muted by admin until 1970-01-01T00:01:00Z (new disks)");
         assert_eq!([60, -3_600].map(|second| current(&snapshot, at(second))), [None, None]);
     }
+
+    #[test]
+    fn the_mute_of_a_release_lasts_its_time() {
+        for (_, snapshot) in crate::released::clusters() {
+            let start = crate::released::values(&MUTES, &snapshot)[0].start;
+            let after = |minutes: i64| current(&snapshot, Timestamp::from_second(start + minutes * 60).unwrap());
+            assert!(after(119).unwrap().ends_with("(disk-swap)"));
+            assert_eq!(after(121), None);
+        }
+    }
 }

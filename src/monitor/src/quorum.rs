@@ -269,4 +269,21 @@ mod tests {
         std::fs::File::open(dir.path().join(MARKER)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(since(), Some(500), "a stale marker");
     }
+
+    /// See `docs/internals/packaging.md`.
+    #[test]
+    fn the_marker_of_a_release_dates_the_gap() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("no-quorum.json"));
+        let files: Vec<_> = all.filter(|file| file.exists()).collect();
+        assert!(!files.is_empty(), "no release has no-quorum.json");
+        for file in files {
+            let dir = tempfile::tempdir().unwrap();
+            let tail = std::fs::File::create(dir.path().join("log.tail")).unwrap();
+            tail.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(500)).unwrap();
+            std::fs::copy(&file, dir.path().join("no-quorum.json")).unwrap();
+            let marker = PreviousRun::read(dir.path()).marker.unwrap();
+            assert_eq!(Some(marker.since), crate::released::read_json(&file)["since"].as_i64());
+        }
+    }
 }

@@ -85,4 +85,20 @@ mod tests {
             assert_eq!(incidents(&snapshot).next().as_ref(), wanted);
         }
     }
+
+    #[test]
+    fn the_incidents_of_releases_are_neither_forgotten_nor_sent_again() {
+        for (_, snapshot) in crate::released::clusters() {
+            let all = crate::released::values(&INCIDENTS, &snapshot);
+            let loss = all.iter().find(|it| it.finding.code == "NodeNotReady").unwrap();
+            assert_eq!(loss.finding.objects, ["n3"]);
+            assert_eq!((loss.is_recorded, loss.is_known_to("chat"), loss.is_known_to("pager")), (true, true, false));
+            assert_eq!(open_incident(&snapshot, &loss.finding).unwrap().as_ref(), Some(loss));
+
+            let stored = crate::released::values(&STATES, &snapshot).remove(0);
+            assert_eq!(stored.failures["pager"], "the server responded with HTTP 503");
+            assert_eq!(stored.heartbeat_failure.as_deref(), Some("the server responded with HTTP 501"));
+            assert_eq!(changes(&snapshot, all.iter(), &stored).1.len(), 0);
+        }
+    }
 }

@@ -22,6 +22,9 @@ mod request;
 mod shape;
 
 #[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
+#[cfg(test)]
 mod testing;
 
 pub use auth::{Authenticator, Authorizer, User};

@@ -15,6 +15,9 @@ mod plan;
 mod pods;
 mod quota;
 mod records;
+#[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
 mod rights;
 mod routes;
 mod search;

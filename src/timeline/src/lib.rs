@@ -103,4 +103,7 @@ pub fn read(snapshot: &Snapshot, period: RangeInclusive<Timestamp>) -> Timeline 
 }
 
 #[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
+#[cfg(test)]
 mod tests;

@@ -54,3 +54,19 @@ fn teams_evict_only_their_own_entries_and_readers_are_told() {
     let recent = read(&snapshot, at(40)..=at(40));
     assert_eq!((recent.entries.len(), recent.warnings.len()), (100, 0));
 }
+
+#[test]
+fn the_timelines_of_releases_are_read_whole_and_continued() {
+    for (_, mut snapshot) in crate::released::clusters() {
+        let (cluster, teams) =
+            (crate::released::values(&CLUSTER, &snapshot), crate::released::values(&TEAMS, &snapshot));
+        assert_eq!((cluster[0].kind, cluster[0].text.as_str()), (Kind::Operation, "the timeline begins"));
+        assert_eq!(teams[0].text, "default/shop revision 1: applied by barque-admin");
+        let loss = cluster.iter().find(|it| it.text.starts_with("1 of 1 nodes are not ready")).unwrap();
+        assert_eq!((loss.kind, loss.severity), (Kind::Problem, Severity::Critical));
+
+        store(&mut snapshot, &[entry(0, Kind::Leader, "new")]);
+        let all = read(&snapshot, Timestamp::MIN..=Timestamp::MAX);
+        assert_eq!((all.entries.len(), all.warnings.len()), (cluster.len() + teams.len() + 1, 0));
+    }
+}

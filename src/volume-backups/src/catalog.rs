@@ -66,9 +66,13 @@ pub async fn write(
 
 #[cfg(test)]
 mod tests {
+    use barque_backup::History;
+    use barque_store::tables::{Table, registry};
     use serde_json::json;
 
     use super::*;
+    use crate::released;
+    use crate::state::STATES;
 
     /// A running cluster wrote it, after two shrunk backups and a restore.
     #[test]
@@ -87,5 +91,28 @@ mod tests {
         let catalog = json!({"entries": owners.map(|owner| json!({"id": owner, "owner": owner}))});
         let lineage = parse(catalog.to_string().as_bytes(), "ns/data/1").unwrap();
         assert_eq!(lineage.entries.iter().map(|entry| entry.id()).collect::<Vec<_>>(), ["ns/other/1"]);
+    }
+
+    #[test]
+    fn the_lineages_and_catalogs_of_releases_lead_across_a_recovery() {
+        for (dir, snapshot) in released::clusters() {
+            let history = released::values(&Table::<History>::new(registry::BACKUP_HISTORY), &snapshot).remove(0);
+            assert_eq!(History::of(&snapshot).unwrap(), history);
+            let state = released::values(&STATES, &snapshot).remove(0);
+            assert_eq!((state.follows, state.published, state.verification.round), (Some(0), state.lineage.serial, 2));
+            assert_eq!(state.lineage.line().map(|it| it.location.epoch).collect::<Vec<_>>(), [history.epoch(), 0]);
+
+            let repository = STATES.all(&snapshot).unwrap()[0].0;
+            for entry in state.lineage.line() {
+                assert_eq!((entry.backup.bytes, entry.verified.is_some()), (Some(8), true));
+                let mut stored =
+                    released::read_json(&dir.join("catalogs").join(name(repository, entry.location.epoch)));
+                let catalog = parse(stored.to_string().as_bytes(), repository).unwrap();
+                assert_eq!(catalog.current().unwrap().id(), entry.id());
+                let current = stored.as_object_mut().unwrap().remove("current").unwrap();
+                assert_eq!(current["folder"], entry.location.folder(repository));
+                assert!(released::includes(&json!(catalog), &stored), "{catalog:?}, was {stored}");
+            }
+        }
     }
 }

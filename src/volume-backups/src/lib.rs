@@ -15,6 +15,9 @@ mod policy;
 mod record;
 #[cfg(test)]
 mod release_tests;
+#[cfg(test)]
+#[path = "../../../tests/tools/fixtures/released.rs"]
+mod released;
 mod reports;
 mod repositories;
 mod restores;

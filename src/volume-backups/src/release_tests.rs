@@ -10,18 +10,9 @@ use barque_store::{Draft, Op, Snapshot};
 use serde_json::{Value, json};
 
 use crate::record::{RECORDS, Record};
+use crate::released::includes;
+use crate::state::{STATES, State};
 use crate::{claims, view};
-
-/// Whether `now` has all that `then` has, with arrays of the same length.
-fn includes(now: &Value, then: &Value) -> bool {
-    match (now, then) {
-        (Value::Object(_), Value::Object(fields)) => fields.iter().all(|(name, value)| includes(&now[name], value)),
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| includes(new, old))
-        }
-        _ => now == then,
-    }
-}
 
 /// The repository and its record. Every field has a default, so only encoding it again shows that all were read.
 fn decode(stored: &Value) -> (String, Record) {
@@ -75,5 +66,11 @@ fn the_records_and_restores_of_releases_decode_whole() {
         let [restore] = &restores[..] else { panic!("{restores:?}") };
         assert_eq!((restore.phase, &restore.repository), (Phase::Copying, repository));
         assert_eq!(restore.backup.as_ref(), Some(&backup.id));
+
+        // From 0.4.0 on: the prepared restore, and the attempts.
+        for stored in tables[STATES.resource()].as_array().into_iter().flatten() {
+            let state: State = serde_json::from_value(stored["value"].clone()).unwrap();
+            assert!(includes(&json!(state), &stored["value"]), "{state:?}, was {stored}");
+        }
     }
 }

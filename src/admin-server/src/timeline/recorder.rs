@@ -184,3 +184,18 @@ impl Loop for Recorder {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cursor_of_a_release_is_resumed() {
+        for (_, snapshot) in crate::released::clusters() {
+            let cursor = crate::released::values(&CURSORS, &snapshot)[0];
+            let (stored, newest) = (CURSORS.get(&snapshot, CURSOR).unwrap(), Revision(cursor.revision.0 + 1));
+            let progress = Progress::resume(stored, newest, cursor.term, Some("m1 leads"), Timestamp::UNIX_EPOCH);
+            assert_eq!((progress.position, progress.pending.len()), (cursor.revision, 0));
+        }
+    }
+}

@@ -258,4 +258,16 @@ mod tests {
         set_up().unwrap();
         assert!(Path::new(&path).is_dir());
     }
+
+    /// See `docs/internals/packaging.md`.
+    #[test]
+    fn the_records_of_released_agents_are_found() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+        let all = releases.map(|release| release.unwrap().path().join("applications/node"));
+        let dirs: Vec<_> = all.filter(|dir| dir.exists()).collect();
+        assert!(!dirs.is_empty(), "no release has applications/node");
+        for dir in dirs {
+            assert_eq!(read(&file_of(&dir, "/srv/tools")).unwrap(), Some(on("/srv/tools", "/srv", "tmpfs tmpfs")));
+        }
+    }
 }

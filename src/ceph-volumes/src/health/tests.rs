@@ -130,3 +130,15 @@ fn a_volume_is_recognized_by_a_monitor() {
         assert_eq!(outlook.pool_of(&json!({"monitors": [monitor]})), pool, "{monitor}");
     }
 }
+
+#[test]
+fn the_observation_of_a_release_is_read_whole() {
+    for (_, snapshot) in crate::released::clusters() {
+        assert!(OBSERVATIONS.record(&snapshot, NAME).is_some());
+        let state = crate::released::values(&OBSERVATIONS, &snapshot).remove(0).outcome.unwrap();
+        assert!(state.checks.iter().any(|it| it.code == "POOL_NO_REDUNDANCY" && !it.is_error));
+        assert_eq!((state.monitors[0].is_up, state.osds[0].daemon.host.as_deref()), (true, Some("fixture")));
+        let pool = &state.pools["rbd"];
+        assert_eq!((pool.size, pool.min_size, pool.spread.as_ref().unwrap().kind.as_str()), (1, 1, "host"));
+    }
+}

@@ -17,3 +17,18 @@ fn a_stored_record_is_found_and_read_whole() {
     assert_eq!(records::key(images[0].name()), object.name());
     images[0].contents().check().unwrap();
 }
+
+#[test]
+fn the_images_of_releases_are_found_and_read_whole() {
+    for (_, snapshot) in crate::released::clusters() {
+        let images = crate::released::values(&records::IMAGES, &snapshot);
+        assert_eq!(records::with_orphans(&snapshot, "default").unwrap(), images);
+        let image = &images[0];
+        assert_eq!((image.user.as_str(), image.is_uploaded), ("barque-admin", true));
+        assert_eq!(json!(image.holders), json!(["n3"]));
+        assert!(records::IMAGES.record(&snapshot, &records::key(image.name())).is_some());
+        image.contents().check().unwrap();
+        // Masters of both versions must contend for the same record.
+        assert!(snapshot.get(crate::quota::guard(&snapshot, "default").1.key()).is_some());
+    }
+}

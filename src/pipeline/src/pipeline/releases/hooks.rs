@@ -125,4 +125,22 @@ mod tests {
             assert_eq!(all, by(author, &[("a", spec), ("b", 1)]));
         }
     }
+
+    #[test]
+    fn the_hooks_of_released_versions_are_found_and_read_whole() {
+        for (_, snapshot) in crate::released::clusters() {
+            let release = crate::released::values(&Table::<Release>::new(registry::RELEASES), &snapshot).remove(0);
+            let hooks = crate::released::values(&HOOKS, &snapshot).remove(0);
+            assert_eq!(release.hooks(&snapshot).unwrap().as_ref(), Some(&hooks));
+            assert_eq!((hooks.author.as_str(), hooks.namespace.as_str()), ("barque-admin", "default"));
+            let runs: Vec<_> = hooks.runs.iter().map(|it| (it.phase.as_str(), it.name.as_str(), it.outcome)).collect();
+            let expected = [
+                ("pre-install", "job.batch/migrate", Outcome::Succeeded),
+                ("post-install", "job.batch/check", Outcome::Failed),
+                ("post-install", "job.batch/report", Outcome::Pending),
+            ];
+            assert_eq!(runs, expected);
+            assert_eq!(inherited(hooks, "pre-delete", 2, Outcome::Pending).runs[0].name, "job.batch/export");
+        }
+    }
 }
