@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::measure::{Sample, median};
 use crate::report::Report;
-use crate::{etcd, inside, report};
+use crate::{etcd, inside, probe, report};
+
+const PROBE_TIME: Duration = Duration::from_secs(1);
 
 /// What `barque-paths store` prints.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -20,6 +22,7 @@ struct Alone {
     p50_us: u64,
     p99_us: u64,
     processor_us_each: f64,
+    barrier_p50_us: f64,
 }
 
 /// One result; for a lone writer one on the leader and one on a follower.
@@ -64,10 +67,18 @@ pub async fn run(
                 theirs.push(etcd::puts(&members, *writers, time, 1024).await?);
             }
         }
+        let round_trip_us = probe::run(directory, 1024, PROBE_TIME).await?.round_trip_p50_us as f64;
         let (ours, forwarded): (Vec<Alone>, Vec<Alone>) =
             ours.into_iter().partition(|one| one.first_writer_on == "leader");
         let (rate, p50_us) = add_rounds(report, "store alone", *writers, &ours);
         let follower = (!forwarded.is_empty()).then(|| add_rounds(report, "on a follower", *writers, &forwarded).1);
+        for (role, rounds) in [("leader", &ours), ("follower", &forwarded)] {
+            if !rounds.is_empty() {
+                let p50_us = median(rounds.iter().map(|one| one.barrier_p50_us));
+                let trips = p50_us / round_trip_us;
+                report.line(&format!("read barrier on a {role}: p50 {p50_us:.0} µs, {trips:.1} loopback round trips"));
+            }
+        }
         let mut ratio = None;
         if !theirs.is_empty() {
             let etcd = report::add_samples(report, "etcd put", *writers, &theirs);

@@ -22,6 +22,8 @@ const MEMBER_COUNT: u64 = 3;
 const PATIENCE: Duration = Duration::from_mins(1);
 /// Part of the time that is thrown away at the beginning.
 const WARM_UP: f64 = 0.15;
+/// Read barriers that are timed after the writes.
+const BARRIERS: usize = 500;
 
 /// Measures a group and prints one line of JSON; with several values for
 /// [`Bounds::prompt_entries`], a group and a line for each, in turns. A lone
@@ -75,6 +77,8 @@ fn measure_one(writers: usize, first: Role, seconds: f64, parent: &Path, prompt_
         entries = entries.max(report["entries"].as_u64().unwrap_or_default());
         latencies.extend(report["latencies_us"].as_array().into_iter().flatten().filter_map(Value::as_u64));
     }
+    members[0].tell("read");
+    let barrier_p50_us: f64 = members[0].hear().parse().expect("a number");
     for member in &mut members {
         member.tell("stop");
     }
@@ -85,7 +89,7 @@ fn measure_one(writers: usize, first: Role, seconds: f64, parent: &Path, prompt_
         "writers": writers, "per_second": count as f64 / counted, "p50_us": at(0.5), "p99_us": at(0.99),
         "processor_us_each": processor_us as f64 / count.max(1) as f64,
         "writes_per_entry": count as f64 / (entries as f64 * (1.0 - WARM_UP)).max(1.0),
-        "prompt_entries": prompt_entries, "first_writer_on": first,
+        "prompt_entries": prompt_entries, "first_writer_on": first, "barrier_p50_us": barrier_p50_us,
     })
 }
 
@@ -209,8 +213,22 @@ async fn run(directory: &Path, id: u64, bounds: Bounds) {
     let (writers, seconds) = order.split_once(' ').expect("two numbers");
     let time = Duration::from_secs_f64(seconds.parse().expect("a number"));
     println!("{}", write(&store, id, writers.parse().expect("a number"), time).await);
-    tokio::task::spawn_blocking(hear).await.expect("a line");
+    while tokio::task::spawn_blocking(hear).await.expect("a line") == "read" {
+        println!("{}", barrier_p50_us(&store).await);
+    }
     store.halt().await;
+}
+
+/// The median time that a linearizable read waits for its barrier in an idle group.
+async fn barrier_p50_us(store: &RaftStore) -> f64 {
+    let mut times = Vec::new();
+    for _ in 0..BARRIERS {
+        let started = Instant::now();
+        store.read_barrier(PATIENCE).await.expect("a quorum");
+        times.push(started.elapsed());
+    }
+    times.sort_unstable();
+    times[BARRIERS / 2].as_secs_f64() * 1e6
 }
 
 /// Opens a replica and waits until its group has come into being.
