@@ -3,16 +3,16 @@
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
 export CARGO_TERM_COLOR ?= auto
-# What earlier builds left to go on from serves people who edit, not a clean clone.
-ifdef CI
-export CARGO_INCREMENTAL ?= 0
-endif
 
-# The cargo profile: dev compiles quickly, optimized runs quickly.
+# The cargo profile: dev compiles quickest, ci suits long runs of clusters, optimized suits benchmarks, and users install release.
 PROFILE := dev
-ifeq ($(filter dev optimized release,$(PROFILE)),)
-$(error PROFILE must be dev, optimized or release, not "$(PROFILE)")
+ifeq ($(filter dev ci optimized release,$(PROFILE)),)
+$(error PROFILE must be dev, ci, optimized or release, not "$(PROFILE)")
 endif
+DEBUG_BUILD = $(filter dev ci,$(PROFILE))
+previous conformance commands differential interoperability jepsen game-day simulate scenarios fuzz drill: PROFILE := ci
+test-%: PROFILE := ci
+drill-%: PROFILE := ci
 bench instructions: PROFILE := optimized
 bench-%: PROFILE := optimized
 install dist: override PROFILE := release
@@ -63,12 +63,23 @@ DENY ?= $(or $(shell command -v cargo-deny),$(DENY_PREFIX)/bin/cargo-deny)
 TIMES ?= $(HOME)/.cache/barque/times
 # RocksDB in fewer, larger units than its crate would compile: minutes instead of a quarter of an hour.
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p}' Cargo.lock)
-ROCKSDB_LEVEL = $(if $(filter dev,$(PROFILE)),g,2)
+ROCKSDB_LEVEL = $(if $(DEBUG_BUILD),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
 # AWS-LC compiles its CPU jitter source unoptimized, and each process would spend 30 ms in it. Debug builds take the kernel's entropy only.
-export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(filter dev,$(PROFILE)),1,0)
+export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(DEBUG_BUILD),1,0)
+# For jemalloc's configure script, which otherwise asks for the fullest debug information.
+export EXTRA_CFLAGS ?= -g0
+# Incremental state serves people who edit, not a clean clone.
+ifdef CI
+export CARGO_INCREMENTAL ?= 0
+endif
+ifndef CARGO_BUILD_JOBS
+export CARGO_BUILD_JOBS := $(shell sh tests/tools/build-jobs.sh)
+endif
 DOCKER_CURRENT := $(BARQUE_CLIENTS)/docker-current
+# The engine of test hosts. BARQUE_DOCKERD=dockerd selects the machine's.
+HOSTS_DOCKERD = $(or $(BARQUE_DOCKERD),$(DOCKER_CURRENT)/bin/dockerd)
 MACHINES := $(HOME)/.cache/barque/machines
 CEPH := $(HOME)/.cache/barque/ceph
 CEPH_PACKAGES := ceph-common ceph-mds ceph-mgr ceph-mon ceph-osd jq
@@ -81,8 +92,19 @@ PREFIX ?= /usr/local
 
 .PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
+# The headings of `make help`, each with its targets in order.
+HELP := Everyday: dev test build install fix lint check help; \
+  More tests: test-all test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph; \
+  Faults and simulation: jepsen game-day simulate scenarios fuzz; \
+  Failover drills: drill drill-power drill-distance drill-postgresql drill-docker drill-dev; \
+  Compatibility with Kubernetes: conformance commands differential interoperability; \
+  Benchmarks: bench instructions bench-peers bench-etcd bench-targets bench-network bench-node bench-idle bench-shipping \
+    bench-volume-backups bench-notifications; \
+  Releases and docs: dist deny book cli-docs rustdoc; \
+  Set-up, which other targets run when they need it: deps clients previous ingress-image conformance-suite
+
 help: ## Show this list
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
+	@awk -v groups='$(HELP)' -f tests/tools/help.awk $(MAKEFILE_LIST)
 
 # Installs the Debian packages that are missing.
 need = sh tests/tools/packages.sh $(1)
@@ -96,18 +118,20 @@ endef
 
 # All members of the workspace choose the features of what they share, so that
 # nothing is compiled twice for the binary and for tests.
-WORKSPACE = --locked --workspace --profile $(PROFILE)
+PACKAGE_FLAGS = --locked --workspace $(if $(filter dev,$(PROFILE)),--no-default-features)
+WORKSPACE = $(PACKAGE_FLAGS) --profile $(PROFILE)
 
-# Compiles the profile's RocksDB if it is missing, and runs a command (1) meanwhile. They form a
-# pipeline, not a background job, so that Ctrl-C stops both. The command's
-# status is ignored: it only does early what the next step would do, and that step reports the failure.
-rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || \
-  $(or $(1),true) >&2 | sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
+# Compiles the profile's RocksDB if it is missing. Cargo starts after it, so that their memory does not add up.
+rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
+
+# From an empty cache, on two cores of a 2 GHz Xeon.
+BUILD_TIME = $(if $(filter dev,$(PROFILE)),12 minutes,$(if $(DEBUG_BUILD),16 minutes,an hour))
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
-# Only the final link needs RocksDB, which is normally done long before.
 define compile
-@$(call rocksdb,cargo build $(WORKSPACE) $(1))
+@[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB, and then some 500 Rust crates.' \
+  'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
+@$(rocksdb)
 cargo build $(WORKSPACE) $(1)
 endef
 
@@ -115,9 +139,9 @@ packages:
 	@$(call need,$(PACKAGES))
 
 deps: packages ## Install what is missing (Debian packages, RocksDB)
-	@$(call rocksdb)
+	@$(rocksdb)
 
-build: packages ## Build the binary (PROFILE=optimized for a fast one; also for dev, jepsen, simulate, conformance)
+build: packages ## Build the binary (PROFILE=optimized for a fast one, or ci for one in between; also for dev and all tests)
 	$(call compile,--bin barque)
 
 install: packages ## Build and install the release binary (PREFIX=/usr/local)
@@ -162,7 +186,11 @@ test-rest: SPARE_THREADS := 2
 export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cores + $(SPARE_THREADS) : 9)))
 
 # Unless you have a wrapper of your own.
-TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(filter dev,$(PROFILE)),$(CURDIR)/tests/tools/unoptimized-tests.sh))
+TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(DEBUG_BUILD),$(CURDIR)/tests/tools/unoptimized-tests.sh))
+
+# How many cases the slowest property tests try: few or all.
+CASES := few
+test-all: CASES := all
 
 MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address node::namespaces::
 
@@ -171,8 +199,9 @@ define nextest
 @$(call need,python3)
 @command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
 @mkdir -p $(TIMES) && rm -f $(TIMES)/$@.tsv
-RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_TEST_TIMES=$(TIMES)/$@.tsv $(2) \
-  sh tests/tools/not-run.sh cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(1)
+RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
+  BARQUE_DOCKERD=$(HOSTS_DOCKERD) BARQUE_CASES=$(CASES) $(2) \
+  sh tests/tools/not-run.sh cargo nextest run $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) $(1)
 @sort -k2,2nr $(TIMES)/$@.tsv | awk -v file=$(TIMES)/$@.tsv 'NR == 1 { print "\nwall s\tCPU s\ttest" } NR <= 10; { cpu += $$2 } \
   END { printf "%d tests took %.1f CPU-minutes; all are in %s\n", NR, cpu / 60, file }'
 endef
@@ -206,9 +235,9 @@ test-long: clients postgresql-image build ## Run the four long tests that CI lea
 
 # The long tests mostly wait, so they run beside the others.
 test-all: ## Run all tests: those of test, test-rest and test-long
-	$(MAKE) test
+	$(MAKE) test PROFILE=$(PROFILE) CASES=$(CASES)
 	$(MAKE) postgresql-image
-	$(MAKE) test-rest LONG_TESTS='none()'
+	$(MAKE) test-rest CASES=$(CASES) LONG_TESTS='none()'
 
 test-clusters: clients postgresql-image build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
@@ -227,9 +256,9 @@ test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
 test-docker-current: ## Run the node, network, fencing and agent tests on Debian sid's Docker with the containerd image store, as root
 	sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
-	$(MAKE) test ARGS="-E 'package(barque-tests) & (test(/^node::/) | test(/^network::/))'"
+	$(MAKE) test PROFILE=$(PROFILE) ARGS="-E 'package(barque-tests) & (test(/^node::/) | test(/^network::/))'"
 	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --disable ingress --base-port 25443 --run \
-	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline --locked --workspace --cargo-profile $(PROFILE) --test docker'
+	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) --lib real_docker_tests::'
 
 test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
 	@$(call need,$(CEPH_PACKAGES) e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 tcpdump xz-utils)
@@ -275,10 +304,10 @@ fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# The test hosts of these targets run the current Docker. BARQUE_DOCKERD=dockerd selects the machine's.
-ON_HOSTS := conformance drill drill-power drill-distance drill-postgresql \
+# These targets start test hosts without nextest.
+ON_HOSTS := game-day test-ceph conformance drill drill-power drill-distance drill-postgresql \
   bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle
-$(ON_HOSTS): override SUDO += env BARQUE_DOCKERD=$(or $(BARQUE_DOCKERD),$(DOCKER_CURRENT)/bin/dockerd)
+$(ON_HOSTS): override SUDO += env BARQUE_DOCKERD=$(HOSTS_DOCKERD)
 $(ON_HOSTS): dockerd
 
 dockerd:
@@ -375,7 +404,7 @@ previous: deps ## Build the version that upgrade tests start from, unless it is 
 	rm -rf $(PREVIOUS)/source $(PREVIOUS)/commit && mkdir -p $(PREVIOUS)/source && \
 	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
 	sed -i '/^\[profile\./,$$d' $(PREVIOUS)/source/Cargo.toml && \
-	sed -n '/^barque-.*opt-level = [12]$$/d; /^barque-chaos\./d; /^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
+	sed -n '/^barque-.*opt-level = [12],/d; /^barque-chaos\./d; /^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
 	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --bin barque && \
 	mv $(BARQUE) $(PREVIOUS)/barque && echo $$commit >$(PREVIOUS)/commit && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"
@@ -446,7 +475,7 @@ bench-idle: build clients ## Count the wake-ups and system calls of an idle clus
 
 instructions: packages ## Count the instructions of the hot paths, and compare them with the baseline (ARGS="--accept" updates it)
 	@$(call need,valgrind)
-	@$(call rocksdb)
+	@$(rocksdb)
 	$(if $(findstring --accept,$(ARGS)),BARQUE_UPDATE_INSTRUCTIONS=1) cargo test $(WORKSPACE) --test instructions hot_paths -- --ignored --nocapture
 
 # Thousands of watchers and nodes need as many open files.

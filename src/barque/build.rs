@@ -2,7 +2,7 @@
 //! rebuilt for it, and only when `HEAD` moves. `BARQUE_COMMIT` overrides the commit.
 //!
 //! Also links libstdc++ statically, so that the binary starts on distributions with an older one.
-//! With it comes `allocator.cc`, which gives C++ the allocator of Rust.
+//! With it comes `allocator.cc`, which gives C++ the allocator of Rust, if that is jemalloc.
 
 use std::path::Path;
 use std::process::Command;
@@ -31,11 +31,13 @@ fn link_static_libstdcxx() -> Option<()> {
     let archive = run(&compiler, &["-print-file-name=libstdc++.a"]).filter(|path| Path::new(path).is_absolute())?;
     println!("cargo::rerun-if-changed={archive}");
     let out = std::env::var("OUT_DIR").expect("Cargo sets OUT_DIR");
-    for source in ["arc4random.c", "allocator.cc"] {
+    let mut objects = String::new();
+    for source in ["arc4random.c"].into_iter().chain(cfg!(feature = "jemalloc").then_some("allocator.cc")) {
         println!("cargo::rerun-if-changed={source}");
         run(&compiler, &["-c", "-O2", "-fPIC", source, "-o", &format!("{out}/{source}.o")])?;
+        objects += &format!("{source}.o ");
     }
-    let script = format!("INPUT(arc4random.c.o allocator.cc.o \"{archive}\")\n");
+    let script = format!("INPUT({objects}\"{archive}\")\n");
     std::fs::write(format!("{out}/libstdc++.a"), script).expect("OUT_DIR is writable");
     println!("cargo::rustc-link-search=native={out}");
     Some(())

@@ -21,7 +21,7 @@ work=$(mktemp -d "$library.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 # As librocksdb-sys does; its build_version.cc has the version that is shown.
-flags="-O$level -w -std=c++20 -include cstdint -fPIC -ffunction-sections -fdata-sections
+flags="-O$level -w -std=c++20 -include cstdint -fPIE -ffunction-sections -fdata-sections
   -I$rocksdb/rocksdb/include -I$rocksdb/rocksdb -I$rocksdb -I$lz4/liblz4/lib
   -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
   -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
@@ -37,6 +37,6 @@ split -n l/8 -d --additional-suffix .cc "$work/all" "$work/unit"
 cp "$rocksdb/build_version.cc" "$work/"
 echo "RocksDB: $(wc -l < "$work/all") files, some minutes" >&2
 for unit in "$work"/*.cc; do echo "$unit"; done |
-  xargs -P "$(nproc)" -I '{}' "${CXX:-c++}" $flags -c '{}' -o '{}.o'
+  xargs -P "${CARGO_BUILD_JOBS:-$(nproc)}" -I '{}' "${CXX:-c++}" $flags -c '{}' -o '{}.o'
 ar crs "$work/librocksdb.a" "$work"/*.o
 mv "$work/librocksdb.a" "$library"

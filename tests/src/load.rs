@@ -18,7 +18,7 @@ use crate::client::Client;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How long a paced writer rests after each round of two writes and a read.
-const PACED_PAUSE: Duration = Duration::from_millis(100);
+const PACED_PAUSE: Duration = Duration::from_millis(40);
 
 /// What the writers know.
 #[derive(Debug, Default)]

@@ -254,6 +254,22 @@ fn the_api_guard_links_every_library() {
     assert_eq!(&libraries - &guarded, BTreeSet::new(), "missing in tests/released-api/Cargo.toml");
 }
 
+/// Keeps out a target that `make help` hides, because no group names it.
+#[test]
+fn make_help_lists_each_described_target_once() {
+    let makefile = std::fs::read_to_string(workspace_root().join("Makefile")).unwrap();
+    let rules = makefile.lines().filter(|line| line.contains(" ## "));
+    let mut described: Vec<&str> = rules.filter_map(|line| line.split(':').next()).collect();
+    let mut make = std::process::Command::new("make");
+    let output = make.args(["--no-print-directory", "help"]).current_dir(workspace_root()).output().unwrap();
+    let help = String::from_utf8(output.stdout).unwrap();
+    assert!(help.starts_with("Everyday:\n  dev "), "{help}{}", String::from_utf8_lossy(&output.stderr));
+    let mut listed: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
+    described.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(listed, described, "see HELP in the Makefile");
+}
+
 /// Keeps out versions given twice and members that go their own way.
 #[test]
 fn members_share_versions_and_lints() {

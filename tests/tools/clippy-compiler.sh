@@ -3,4 +3,6 @@
 # workspace and all its dependencies a second time. It needs bash: dash drops the variables CARGO_BIN_EXE_a-b.
 # The guard of the released API generates this one.
 [ "${CARGO_CRATE_NAME:-}" != uses ] || exec "$@"
+# A library's code is linted once, with its unit tests.
+case " $* " in *" --crate-type lib "*) grep -qsx 'test = false' "${CARGO_MANIFEST_PATH:-}" || exec "$@" -D warnings ;; esac
 exec clippy-driver "$@" -D warnings

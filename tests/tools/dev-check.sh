@@ -35,6 +35,6 @@ if [ ! -e "$CARGO_TARGET_DIR/debug/barque" ]; then
   [ "$disk" -ge 20 ] || warn "$CARGO_TARGET_DIR has $disk GiB free, and 20 are recommended: make room, or set CARGO_TARGET_DIR"
   # Rounded up, because the kernel keeps some.
   memory=$(awk '/^MemTotal:/ { print int($2 / 2^20) + 1 }' /proc/meminfo)
-  [ "$memory" -ge 8 ] || warn "this machine has $memory GiB of memory, and 8 are recommended: if a compiler is killed, run 'make deps', then 'CARGO_BUILD_JOBS=1 make dev'"
+  [ "$memory" -ge 8 ] || warn "this machine has $memory GiB of memory, and 8 are recommended: if a compiler is killed, run 'CARGO_BUILD_JOBS=1 make dev'"
 fi
 exit $status

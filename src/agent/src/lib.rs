@@ -41,6 +41,8 @@ mod pressure;
 mod probe;
 mod quantity;
 #[cfg(test)]
+mod real_docker_tests;
+#[cfg(test)]
 mod release_tests;
 mod resolv;
 pub mod runtime;

@@ -26,6 +26,8 @@ pub mod pod_move;
 pub mod policy;
 pub mod quota;
 pub mod rbd;
+#[cfg(test)]
+mod reference_tests;
 pub mod removed;
 pub mod resource;
 pub mod selector;

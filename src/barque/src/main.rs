@@ -21,6 +21,7 @@ use crate::cmd::{
     recovery, release, reset, schedule, server, status, volume, watchdog,
 };
 
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -138,7 +138,8 @@ fn a_leader_may_die_after_any_write() {
     let writes = reference.writes();
     assert!(writes > 100, "the scenario is worth its name: {writes}");
     assert!(expected.iter().any(|line| line.contains("\"availableReplicas\":6")), "{expected:#?}");
-    for after in 0..writes {
+    let cases = barque_prerequisites::cases(writes as u32) as usize;
+    for after in (0..cases).map(|case| case * writes / cases) {
         let mut cluster = cluster();
         cluster.die_after(after);
         scenario(&mut cluster);

@@ -299,7 +299,7 @@ fn node_name(from_last: usize) -> Arc<str> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: barque_prerequisites::cases(96), ..ProptestConfig::default() })]
 
     #[test]
     fn groups_of_earlier_plans_give_the_same_plan(

@@ -18,6 +18,8 @@ pub mod memory;
 pub mod record;
 pub mod replica;
 pub mod snapshot;
+#[cfg(test)]
+mod state_machine_tests;
 pub mod store;
 pub mod tables;
 pub mod trace;

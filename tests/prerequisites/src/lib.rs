@@ -45,6 +45,19 @@ pub fn not_run(why: &str) {
     }
 }
 
+/// How many cases a slow property test tries: an eighth of `all` under `make test`, which sets `BARQUE_CASES=few`.
+///
+/// # Panics
+/// When that variable is neither `few` nor `all`.
+pub fn cases(all: u32) -> u32 {
+    match env::var_os("BARQUE_CASES") {
+        None => all,
+        Some(amount) if amount == "all" => all,
+        Some(amount) if amount == "few" => all.div_ceil(8),
+        Some(other) => panic!("CASES must be few or all, not {}", other.display()),
+    }
+}
+
 /// Nextest names the test in the environment; `cargo test` names the thread after it.
 fn test_name() -> String {
     match (env::var("NEXTEST_BINARY_ID"), env::var("NEXTEST_TEST_NAME")) {

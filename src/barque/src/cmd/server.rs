@@ -181,6 +181,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     barque_upgrade::launch(&config.data_dir);
     logging::install(&config.log)?;
     // Otherwise an arena returns freed memory only while its threads allocate, and RocksDB's can rest for hours.
+    #[cfg(feature = "jemalloc")]
     if let Err(error) = tikv_jemalloc_ctl::background_thread::write(true) {
         tracing::warn!(%error, "cannot start the allocator's threads; freed memory is returned later");
     }

@@ -1,5 +1,6 @@
 //! Disks without room.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_store::{Store, StoreError};
@@ -181,19 +182,38 @@ async fn when_nobody_has_room_somebody_leads_all_the_same() {
     check_reads(&group).await;
 }
 
-/// On a real file system that is really full: `SMALL_FS` names one of some
-/// 40 MiB, a tmpfs say.
+/// A tmpfs of 40 MiB, until this is dropped.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn mount(path: &Path) -> std::io::Result<Self> {
+        barque_mounts::mount_tmpfs(path, "size=40m").map(|()| Self(path.to_owned()))
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        if let Err(error) = barque_mounts::unmount(&self.0) {
+            eprintln!("cannot unmount {}: {error}", self.0.display());
+        }
+    }
+}
+
+/// On a real file system that is really full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a small file system"]
 async fn a_write_that_finds_no_space_goes_on_when_there_is_some() {
-    let small = std::path::PathBuf::from(std::env::var("SMALL_FS").unwrap());
     let mut group = Group::prepare(1, |options| {
-        options.data_dir = std::path::PathBuf::from(std::env::var("SMALL_FS").unwrap()).join("m1");
+        options.data_dir.push("data");
         // No reserve that would step in before.
         options.bounds.disk_reserve_bytes = 1;
         options.bounds.write_buffer_bytes = 256 << 10;
     })
     .await;
+    let small = group.dir(1).to_owned();
+    let _disk = match SmallDisk::mount(&small) {
+        Ok(disk) => disk,
+        Err(error) => return barque_prerequisites::missing(&format!("root, to mount a tmpfs ({error})")),
+    };
     group.run(1).await;
     group.store(1).initialize(&[group.member(1)]).await.unwrap();
     group.settled(1).await;

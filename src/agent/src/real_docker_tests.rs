@@ -6,17 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use barque_agent::assignments::PodChange;
-use barque_agent::containers::Containers;
-use barque_agent::docker::create::Site;
-use barque_agent::docker::engine::{self, Engine};
-use barque_agent::docker::{DockerRuntime, labels};
-use barque_agent::options::{DEFAULT_DOCKER_SOCKET, DockerOptions};
-use barque_agent::outbox::Outbox;
-use barque_agent::pods::env::Runtime;
-use barque_agent::pods::model::{Desired, ephemeral};
-use barque_agent::runtime::{LogStream, PodRuntime, Update};
-use barque_agent::{docker_available, remove_cluster_containers};
 use barque_api::k8s_openapi::api::core::v1::ConfigMap;
 use barque_api::world::World;
 use barque_proto::v1::{
@@ -28,6 +17,18 @@ use bollard::{Docker, body_full};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
+
+use crate::assignments::PodChange;
+use crate::containers::Containers;
+use crate::docker::create::Site;
+use crate::docker::engine::{self, Engine};
+use crate::docker::{DockerRuntime, labels};
+use crate::options::{DEFAULT_DOCKER_SOCKET, DockerOptions};
+use crate::outbox::Outbox;
+use crate::pods::env::Runtime;
+use crate::pods::model::{Desired, ephemeral};
+use crate::runtime::{LogStream, PodRuntime, Update};
+use crate::{docker_available, remove_cluster_containers};
 
 const IMAGE: &str = "barque-test-busybox:1";
 const BUSYBOX: &str = "/bin/busybox";

@@ -4,9 +4,9 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use barque_api::kinds;
-use barque_api::resource::{ALL_METADATA, Column, Registry, Resource, Verb};
-use barque_api::table::default_columns;
+use crate::kinds;
+use crate::resource::{ALL_METADATA, Column, Registry, Resource, Verb};
+use crate::table::default_columns;
 
 const BEGIN: &str = "<!-- kinds: begin -->\n";
 const END: &str = "<!-- kinds: end -->";

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_model::Object;
-use barque_store::{
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use crate::{
     Draft, Event, EventKind, HistoryError, Key, Limits, Op, Precondition, Record, Replica, RequestId, Restored,
     Revision, Term, Txn, TxnOutcome,
 };
-use proptest::prelude::*;
-use serde_json::{Value, json};
 
 fn key(name: u8) -> Key {
     Key::new("configmaps", "default", format!("c{name}"))
