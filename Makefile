@@ -129,7 +129,7 @@ BUILD_TIME = $(if $(filter dev,$(PROFILE)),12 minutes,$(if $(DEBUG_BUILD),16 min
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
 define compile
-@[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB, and then some 500 Rust crates.' \
+@[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
   'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
 @$(rocksdb)
 cargo build $(WORKSPACE) $(1)
@@ -153,7 +153,8 @@ dist: packages ## Build the release tarball, .deb and .rpm, with checksums (DIST
 	$(call compile,--bin barque)
 	cluster-configs/packaging/package.sh $(ARGS) $(BARQUE) "$(or $(DIST),dist)"
 
-cli-docs: build ## Regenerate docs/reference/cli.md from the help texts
+cli-docs: packages ## Regenerate docs/reference/cli.md from the help texts
+	$(call compile,--bin barque)
 	$(BARQUE) generate markdown >docs/reference/cli.md
 
 book: ## Build the manual as a website with search, and check its links (BOOK=dir)
@@ -164,7 +165,8 @@ book: ## Build the manual as a website with search, and check its links (BOOK=di
 dev-check:
 	@sh tests/tools/dev-check.sh $(findstring --agents,$(ARGS))
 
-dev: dev-check build ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
+dev: dev-check packages ## Start a cluster on this machine (options: make dev ARGS="--masters 5")
+	$(call compile,--bin barque)
 	@image=$${BARQUE_INGRESS_IMAGE:-$$(sh tests/tools/traefik-image.sh --existing)}; \
 	  exec env $${image:+BARQUE_INGRESS_IMAGE=$$image} $(BARQUE) dev $(ARGS)
 
@@ -210,7 +212,8 @@ endef
 INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/tests/*.rs) $(patsubst %/main.rs,%,$(wildcard src/*/tests/*/main.rs))))
 QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it guard $(INTEGRATION_TESTS)))
 
-test: build ## Run the tests in the crates, and one real cluster (ARGS="failover" runs any tests by name, and fetches their tools)
+test: packages ## Run the tests in the crates, and one real cluster (ARGS="failover" runs any tests by name, and fetches their tools)
+	$(call compile,--bin barque)
 	@$(call need,python3-aiosmtpd)
 ifeq ($(ARGS),)
 	$(call nextest,--profile quick $(QUICK_TARGETS))
@@ -230,7 +233,8 @@ test-rest: clients previous ## Fetch all tools, build the last release, and run 
 	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not ($(LONG_TESTS))',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
 
-test-long: clients postgresql-image build ## Run the four long tests that CI leaves out, among them the tutorial
+test-long: clients postgresql-image packages ## Run the four long tests that CI leaves out, among them the tutorial
+	$(call compile,--bin barque)
 	$(call nextest,-E '$(LONG_TESTS)')
 
 # The long tests mostly wait, so they run beside the others.
@@ -239,10 +243,12 @@ test-all: ## Run all tests: those of test, test-rest and test-long
 	$(MAKE) postgresql-image
 	$(MAKE) test-rest CASES=$(CASES) LONG_TESTS='none()'
 
-test-clusters: clients postgresql-image build ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
+test-clusters: clients postgresql-image packages ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
+	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
 
-test-simulation: build ## Run the scenarios, and a few seeds of the simulator
+test-simulation: packages ## Run the scenarios, and a few seeds of the simulator
+	$(call compile,--bin barque)
 	$(call nextest,-E 'package(barque-simulation)')
 
 test-mixed: previous ## Run the tests that mix this version with the last release (REV=tag or commit for another)
@@ -288,6 +294,7 @@ lint-text:
 
 clippy: packages
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+	cargo clippy --locked --workspace --no-default-features --bin barque -- -D warnings
 
 deny: ## Check the dependencies' licenses and sources, and that no further crate comes in two versions
 	$(call conda,$(DENY),cargo-deny=$(DENY_VERSION),$(DENY_PREFIX),cargo-deny: DENY=PROGRAM)
@@ -305,7 +312,7 @@ fix: ## Format, and apply clippy's fixes
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 # These targets start test hosts without nextest.
-ON_HOSTS := game-day test-ceph conformance drill drill-power drill-distance drill-postgresql \
+ON_HOSTS := jepsen game-day test-ceph conformance drill drill-power drill-distance drill-postgresql \
   bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle
 $(ON_HOSTS): override SUDO += env BARQUE_DOCKERD=$(HOSTS_DOCKERD)
 $(ON_HOSTS): dockerd
@@ -322,11 +329,13 @@ conformance: HOSTS ?= 3
 # The suite needs two nodes.
 conformance: NODES = $(if $(filter 1,$(HOSTS)),2,$(HOSTS))
 conformance: IMAGE_LISTS = $(if $(SUITE),/dev/null,$(CONFORMANCE)/images) $(IMAGES)
-conformance: build conformance-suite ## Run Kubernetes' own conformance tests on three hosts (FOCUS="sig-apps" SKIP="Serial" HOSTS=1 SUITE=e2e.test IMAGES=FILE), as root
+conformance: packages conformance-suite ## Run Kubernetes' own conformance tests on three hosts (FOCUS="sig-apps" SKIP="Serial" HOSTS=1 SUITE=e2e.test IMAGES=FILE), as root
+	$(call compile,--bin barque)
 	$(SUDO) $(BARQUE) dev --dir $(CONFORMANCE)/cluster --fresh --hosts $(HOSTS) --agents $(NODES) --disable ingress --base-port 27443 \
 	  --run 'cat $(IMAGE_LISTS) | xargs -r $(BARQUE) dev load && SUITE=$(SUITE) NODES=$(NODES) python3 tests/tools/conformance.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)" "$(SKIP)"'
 
-commands: build ## Run Kubernetes' own tests of kubectl against a cluster without nodes (FOCUS="apply|diff")
+commands: packages ## Run Kubernetes' own tests of kubectl against a cluster without nodes (FOCUS="apply|diff")
+	$(call compile,--bin barque)
 	@$(call need,curl file jq openssl)
 	$(BARQUE) dev --dir $(COMMANDS) --fresh --agents 0 --base-port 29443 --config tests/data/commands/cluster.yaml \
 	  --run 'python3 -B tests/tools/commands.py $(CONFORMANCE) $$BARQUE_DEV_DIR/kubeconfig "$(FOCUS)"'
@@ -339,10 +348,12 @@ etcd:
 	@[ $(ETCD) != $(ETCD_PREFIX)/usr/bin/etcd ] || $(ETCD) --version >/dev/null 2>&1 || \
 	  sh tests/tools/unpack-debian.sh $(ETCD_PREFIX) etcd-server/trixie
 
-differential: build clients kubernetes ## Compare the responses of Barque and kube-apiserver (ARGS="--topics fields --focus v1/pods")
+differential: packages clients kubernetes ## Compare the responses of Barque and kube-apiserver (ARGS="--topics fields --focus v1/pods")
+	$(call compile,--bin barque)
 	BARQUE_BIN=$(BARQUE) PYTHONPATH=$(BARQUE_CLIENTS)/python python3 -B tests/tools/differential.py $(COMPARISONS) $(ARGS)
 
-interoperability: build kubernetes ## Run the upstream scheduler and controllers against Barque, on simulated nodes
+interoperability: packages kubernetes ## Run the upstream scheduler and controllers against Barque, on simulated nodes
+	$(call compile,--bin barque)
 	$(BARQUE) dev --dir $(COMPARISONS)/interoperability --fresh --agents 0 --simulated-nodes 3 --base-port 28443 \
 	  --config tests/data/interoperability.yaml \
 	  --run 'python3 -B tests/tools/interoperability.py $$BARQUE_DEV_DIR/kubeconfig'
@@ -367,27 +378,33 @@ game-day: clients ## Overlap operations, power cuts and restores on hosts with s
 drill: HOSTS ?= 5
 # Fewer than three hosts survive neither a partition nor the loss of a zone.
 drill: FAULTS = $(if $(filter 1 2,$(HOSTS)),$(PROCESS_FAULTS),$(DRILL_FAULTS))
-drill: build ## Drill five hosts in three zones, with real partitions and containers (ARGS="--faults cut-zone --rounds 10" HOSTS=3), as root
+drill: packages ## Drill five hosts in three zones, with real partitions and containers (ARGS="--faults cut-zone --rounds 10" HOSTS=3), as root
+	$(call compile,--bin barque)
 	@$(MAKE) -s ingress-image || echo "warning: the drill runs without an Ingress"
 	$(SUDO) sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) $(HOSTS) --pods 12 $(or $(ARGS),--rounds 3 --faults $(FAULTS) --html $(DRILL).html)
 
-drill-docker: build ## The same with masters in Docker containers, and simulated nodes
+drill-docker: packages ## The same with masters in Docker containers, and simulated nodes
+	$(call compile,--bin barque)
 	$(SUDO) sh tests/tools/drill.sh $(BARQUE) --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))
 
-drill-dev: build ## The same in network namespaces, without Docker: zone faults include the zone's simulated nodes
+drill-dev: packages ## The same in network namespaces, without Docker: zone faults include the zone's simulated nodes
+	$(call compile,--bin barque)
 	$(SUDO) $(BARQUE) dev --dir $(DRILL) --fresh --masters 5 --zones zone-a,zone-b,zone-c --isolated --agents 0 --simulated-nodes 6 \
 	  --base-port 26443 --run '$(BARQUE) drill --dir $$BARQUE_DEV_DIR --pods 12 $(or $(ARGS),--rounds 3 --faults $(DRILL_FAULTS))'
 
-drill-power: build ingress-image ## Power off the leader's host of three, and measure requests, the virtual IP and Pod replacement (ROUNDS=10), as root
+drill-power: packages ingress-image ## Power off the leader's host of three, and measure requests, the virtual IP and Pod replacement (ROUNDS=10), as root
+	$(call compile,--bin barque)
 	$(SUDO) env VIRTUAL_IPS=1 sh tests/tools/drill-hosts.sh $(BARQUE) $(DRILL) 3 \
 	  --faults power-off-leader --rounds $(or $(ROUNDS),10) --clients 3 --html $(DRILL).html $(ARGS)
 
-drill-distance: build ## Compare the loss of a zone on one site and at 30 ms with 1% packet loss (ARGS="--steady 60 --rounds 3"), as root
+drill-distance: packages ## Compare the loss of a zone on one site and at 30 ms with 1% packet loss (ARGS="--steady 60 --rounds 3"), as root
+	$(call compile,--bin barque)
 	@$(call need,python3)
 	@$(MAKE) -s ingress-image || echo "warning: the drill runs without an Ingress"
 	$(SUDO) python3 -B tests/tools/drill_distance.py $(BARQUE) $(DRILL)-distance $(ARGS)
 
-drill-postgresql: build clients ## Power off the primary's host under both manifests of docs/applications/postgresql.md (ROUNDS=5 ARGS="--only patroni"), as root
+drill-postgresql: packages clients ## Power off the primary's host under both manifests of docs/applications/postgresql.md (ROUNDS=5 ARGS="--only patroni"), as root
+	$(call compile,--bin barque)
 	@$(call need,mmdebstrap postgresql-client)
 	$(SUDO) sh tests/tools/postgresql-image.sh
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --disable ingress --base-port 26443 \
@@ -451,23 +468,27 @@ bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as r
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) node $(ARGS)
 
-bench-volume-backups: build clients ## Measure a volume's backup against restic by hand, as root (ARGS="FILES ROUNDS")
+bench-volume-backups: packages clients ## Measure a volume's backup against restic by hand, as root (ARGS="FILES ROUNDS")
+	$(call compile,--bin barque)
 	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 1 --masters 1 --disable ingress --base-port 26443 \
 	  --run '$(BARQUE) dev load barque-bench/busybox:1 && $(BARQUE) dev exec h1 -- bash $(CURDIR)/benches/volume-backups.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
 
-bench-notifications: build clients ## Measure how soon a mail names each of nine faults, as root (ARGS="quorum" selects by name)
+bench-notifications: packages clients ## Measure how soon a mail names each of nine faults, as root (ARGS="quorum" selects by name)
+	$(call compile,--bin barque)
 	@$(call need,python3-aiosmtpd)
 	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 4 --masters 3 --disable ingress --base-port 26443 \
 	  --run 'bash $(CURDIR)/benches/notifications.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
 
-bench-shipping: build clients ## Measure a one-line change against Docker Compose 2, as root (COMPOSE=PROGRAM names it; ARGS="ROUNDS")
+bench-shipping: packages clients ## Measure a one-line change against Docker Compose 2, as root (COMPOSE=PROGRAM names it; ARGS="ROUNDS")
+	$(call compile,--bin barque)
 	@$(call need,curl jq)
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) COMPOSE='$(COMPOSE)' $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --zones a,b,c --disable ingress --base-port 26443 \
 	  --run 'bash $(CURDIR)/benches/shipping.sh $(BARQUE) $$BARQUE_DEV_DIR $(ARGS)'
 
-bench-idle: build clients ## Count the wake-ups and system calls of an idle cluster, as root (ARGS="SECONDS")
+bench-idle: packages clients ## Count the wake-ups and system calls of an idle cluster, as root (ARGS="SECONDS")
+	$(call compile,--bin barque)
 	@$(call need,linux-perf procps)
 	tar -C / --dereference -c bin/busybox | $(SUDO) docker import - barque-bench/busybox:1 >/dev/null
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --disable ingress --base-port 26443 \

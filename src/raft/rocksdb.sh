@@ -21,7 +21,7 @@ work=$(mktemp -d "$library.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 # As librocksdb-sys does; its build_version.cc has the version that is shown.
-flags="-O$level -w -std=c++20 -include cstdint -fPIE -ffunction-sections -fdata-sections
+flags="-O$level -w -std=c++20 -include cstdint -fPIC -ffunction-sections -fdata-sections
   -I$rocksdb/rocksdb/include -I$rocksdb/rocksdb -I$rocksdb -I$lz4/liblz4/lib
   -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
   -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
