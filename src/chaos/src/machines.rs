@@ -99,24 +99,46 @@ pub fn data_disks(bed: &Bed, fault: Fault, machine: &str) -> Result<Vec<DataDisk
     directories.iter().map(|directory| bed.data_disk(machine, directory)?.ok_or(FaultError::NeedsDataDisks)).collect()
 }
 
-fn find(host: &Host, program: Program) -> Vec<u32> {
+/// Whether a command line from `/proc` is that of a program.
+fn is_command_of(program: Program, line: &str) -> bool {
+    let mut words = line.split('\0');
+    let name = words.next().and_then(|path| path.rsplit('/').next());
     // The programs' names depend on the environment; their first arguments do not.
     let wanted: &[&str] = match program {
         Program::Barque => &["server", "agent"],
         Program::Master => &["server"],
         Program::Agent => &["agent"],
+        // Except for Docker's: systemd gives it none, and a wrapper script may put its own first.
+        Program::Docker if name == Some("dockerd") => return true,
         Program::Docker => &["--config-file"],
         Program::Watchdog => &["watchdog"],
     };
+    words.next().is_some_and(|argument| wanted.contains(&argument))
+}
+
+fn find(host: &Host, program: Program) -> Vec<u32> {
     let is_wanted = |pid: u32| {
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
-        line.is_ok_and(|line| {
-            // systemd starts Docker without arguments.
-            (program == Program::Docker && line.ends_with("/dockerd\0") && line.matches('\0').count() == 1)
-                || line.split('\0').nth(1).is_some_and(|argument| wanted.contains(&argument))
-        })
+        std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| is_command_of(program, &line))
     };
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     all.filter(|pid| host.runs(*pid) && is_wanted(*pid)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn docker_is_found_however_it_was_started() {
+        for (line, is_docker) in [
+            ("/usr/sbin/dockerd", true),
+            ("dockerd-28 --config-file daemon.json", true),
+            ("/opt/sbin/dockerd --feature containerd-snapshotter=true --config-file daemon.json", true),
+            ("containerd --config containerd.toml", false),
+            ("pidof dockerd", false),
+        ] {
+            assert_eq!(is_command_of(Program::Docker, &(line.replace(' ', "\0") + "\0")), is_docker, "{line}");
+        }
+    }
 }
