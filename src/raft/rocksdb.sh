@@ -36,7 +36,9 @@ grep -v util/build_version.cc "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#in
 split -n l/8 -d --additional-suffix .cc "$work/all" "$work/unit"
 cp "$rocksdb/build_version.cc" "$work/"
 echo "RocksDB: $(wc -l < "$work/all") files, some minutes" >&2
+# Cargo also accepts "default" and negative numbers, which xargs does not.
+case ${CARGO_BUILD_JOBS:-} in [1-9]*) jobs=$CARGO_BUILD_JOBS ;; *) jobs=$(nproc) ;; esac
 for unit in "$work"/*.cc; do echo "$unit"; done |
-  xargs -P "${CARGO_BUILD_JOBS:-$(nproc)}" -I '{}' "${CXX:-c++}" $flags -c '{}' -o '{}.o'
+  xargs -P "$jobs" -I '{}' "${CXX:-c++}" $flags -c '{}' -o '{}.o'
 ar crs "$work/librocksdb.a" "$work"/*.o
 mv "$work/librocksdb.a" "$library"
