@@ -70,7 +70,7 @@ impl<'a> Advice<'a> {
             Refusal::Path => return self.right(Right::AnyAddress),
             // Listing a wildcard does not outrank another namespace's names below it.
             Refusal::Foreign(name) if name.starts_with('*') => return self.right(Right::AnyAddress),
-            Refusal::Foreign(name) | Refusal::Unlisted(name) => name.as_str(),
+            Refusal::Foreign(name) | Refusal::Unlisted(name) | Refusal::BelowWildcard(name) => name.as_str(),
             Refusal::NoHost => hosts::ANY,
         };
         let mut list = hosts::entries(self.team.and_then(|it| it.annotation(hosts::ANNOTATION)).unwrap_or_default());

@@ -4,7 +4,8 @@
 //! 2. One that lists names in [`ANNOTATION`] has those and no others. The more specific listing wins, and equal
 //!    ones share.
 //! 3. Any other gets a name that no namespace lists or uses, unless it is a wildcard or the cluster's own.
-//!    A wildcard that is used but not listed is a fallback, and owns no name below it.
+//! 4. With [`Reserved::below_wildcards`], a wildcard in use also owns the free names below it, unless it is marked
+//!    as a fallback.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub const PUBLISH: &str = "barque.dev/publish";
 pub(crate) const ANY: &str = "*";
 /// Traefik writes its value into the rule that selects the host.
 const PATH_MATCHER: &str = "traefik.ingress.kubernetes.io/router.pathmatcher";
+/// With the value 1, Traefik prefers every other rule. That marks an object's wildcards as fallbacks.
+pub(crate) const PRIORITY: &str = "traefik.ingress.kubernetes.io/router.priority";
 
 /// Why a name is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +54,12 @@ pub enum Refusal {
         /// What it counts.
         what: &'static str,
     },
+    /// See [`Reserved::below_wildcards`].
+    #[error(
+        "the host {0} belongs to another namespace; an administrator can list it in this one's {ANNOTATION}, \
+         or make the wildcard that covers it a fallback with the annotation {PRIORITY}=1"
+    )]
+    BelowWildcard(String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,12 +73,18 @@ enum Purpose {
 #[derive(Default)]
 pub(crate) struct Usage {
     names: BTreeSet<(String, Purpose)>,
+    /// The wildcards among them that are not fallbacks.
+    wildcards: BTreeSet<String>,
     certificates: usize,
     published: usize,
 }
 
 fn normalized(name: &str) -> String {
     name.trim().trim_end_matches('.').to_ascii_lowercase()
+}
+
+pub(crate) fn is_fallback(object: &Object) -> bool {
+    object.annotation(PRIORITY) == Some("1")
 }
 
 impl Usage {
@@ -95,17 +110,26 @@ impl Usage {
             usage.certificates = spec.list("tls").len();
         }
         usage.published = usize::from(publish.is_some());
+        if !is_fallback(object) {
+            usage.wildcards =
+                usage.hosts().into_iter().filter(|name| name.starts_with("*.")).map(str::to_owned).collect();
+        }
         usage
     }
 
     fn add(&mut self, other: &Self) {
         self.names.extend(other.names.iter().cloned());
+        self.wildcards.extend(other.wildcards.iter().cloned());
         self.certificates += other.certificates;
         self.published += other.published;
     }
 
     pub(crate) fn hosts(&self) -> BTreeSet<&str> {
         self.names.iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.names.iter().any(|(used, _)| used == name)
     }
 
     fn counts(&self) -> [(usize, &'static str); 3] {
@@ -119,7 +143,7 @@ pub(crate) fn users(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Record>> {
 }
 
 /// Whether a name, or all names of a wildcard, are among those of a pattern. A wildcard has any depth, as in DNS.
-fn covers(pattern: &str, name: &str) -> bool {
+pub(crate) fn covers(pattern: &str, name: &str) -> bool {
     pattern == name || pattern.strip_prefix('*').is_some_and(|suffix| !suffix.is_empty() && name.ends_with(suffix))
 }
 
@@ -173,8 +197,7 @@ impl Lists {
         name != ANY && self.foreign.iter().any(|other| overlap(other, name) && !is_outranked(other))
     }
 
-    fn check(&self, name: &str, used_elsewhere: &Usage, reserved: &Reserved) -> Result<(), Refusal> {
-        let is_used = || used_elsewhere.names.iter().any(|(other, _)| other == name);
+    fn check(&self, name: &str, here: &Usage, elsewhere: &Usage, reserved: &Reserved) -> Result<(), Refusal> {
         if self.is_foreign(name) {
             Err(Refusal::Foreign(name.to_owned()))
         } else if self.has(name) {
@@ -184,8 +207,10 @@ impl Lists {
         } else if self.own.is_some() || name.starts_with('*') || reserved.names.iter().any(|it| normalized(it) == name)
         {
             Err(Refusal::Unlisted(name.to_owned()))
-        } else if is_used() {
+        } else if elsewhere.has(name) {
             Err(Refusal::Foreign(name.to_owned()))
+        } else if reserved.below_wildcards && !here.has(name) && elsewhere.wildcards.iter().any(|it| covers(it, name)) {
+            Err(Refusal::BelowWildcard(name.to_owned()))
         } else {
             Ok(())
         }
@@ -221,7 +246,7 @@ pub fn check(snapshot: &Snapshot, reserved: &Reserved, storage: &str, new: &Obje
         }
     }
     let lists = Lists::read(snapshot, namespace);
-    wanted.names.difference(&before.names).try_for_each(|(name, _)| lists.check(name, &elsewhere, reserved))
+    wanted.names.difference(&before.names).try_for_each(|(name, _)| lists.check(name, &before, &elsewhere, reserved))
 }
 
 /// Checks that nothing in an Ingress can break out of its rule in the proxy, and so select another host.

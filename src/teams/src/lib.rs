@@ -14,6 +14,7 @@ pub mod rights;
 mod stored;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
 
 pub use reserved::Reserved;
 pub use stored::{INGRESSES, NAMESPACES, SERVICES};

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::advice::Advice;
 use crate::ports::Wanted;
 use crate::rights::{self, Right};
-use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review};
+use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review, upgrade};
 
 fn object(namespace: &str, name: &str, mut value: Value) -> Object {
     (value["metadata"]["namespace"], value["metadata"]["name"]) = (json!(namespace), json!(name));
@@ -83,6 +83,54 @@ fn a_name_belongs_to_who_lists_it_most_specifically_or_else_uses_it_first() {
         review::review(&snapshot).problems,
         ["plain uses the host old.a.test, which another namespace lists or uses"]
     );
+}
+
+fn fallback(namespace: &str, name: &str, host: &str) -> Object {
+    let metadata = json!({"annotations": {hosts::PRIORITY: "1"}});
+    object(namespace, name, json!({"metadata": metadata, "spec": {"rules": [{"host": host}]}}))
+}
+
+#[test]
+fn in_an_older_cluster_a_wildcard_owns_the_free_names_below_it() {
+    let (mut snapshot, reserved) = (Snapshot::default(), Reserved { below_wildcards: true, ..Reserved::default() });
+    annotate(&mut snapshot, "listing", json!({hosts::ANNOTATION: "listed.shop.test"}));
+    put(&mut snapshot, INGRESSES, &ingress("shop", "all", "*.shop.test"));
+    put(&mut snapshot, INGRESSES, &fallback("shop", "rest", "*.apps.test"));
+    put(&mut snapshot, INGRESSES, &ingress("blog", "old", "blog.shop.test"));
+    let metadata = json!({"annotations": {hosts::ACME: "http-01", hosts::PUBLISH: "blog.shop.test"}});
+    let certified = json!({"metadata": metadata, "spec": {"tls": [{"hosts": ["blog.shop.test"]}]}});
+    for (new, expected) in [
+        (ingress("blog", "below", "login.shop.test"), "BelowWildcard"),
+        (fallback("blog", "deep", "a.b.shop.test"), "BelowWildcard"),
+        (ingress("blog", "apex", "shop.test"), "Ok"),
+        (ingress("blog", "below-fallback", "blog.apps.test"), "Ok"),
+        (ingress("blog", "second", "blog.shop.test"), "Ok"),
+        (object("blog", "old", certified), "Ok"),
+        (ingress("listing", "listed", "listed.shop.test"), "Ok"),
+        (ingress("shop", "own", "login.shop.test"), "Ok"),
+        (ingress("shop", "taken", "blog.shop.test"), "Foreign"),
+    ] {
+        assert_eq!(verdict(hosts::check(&snapshot, &reserved, INGRESSES, &new)), expected, "{}", new.name());
+    }
+}
+
+#[test]
+fn an_upgrade_names_only_what_it_changes() {
+    let namespace = object("", "shop", json!({"metadata": {"annotations": {hosts::ANNOTATION: "*.listed.test"}}}));
+    for (route, expected) in [
+        (fallback("shop", "fallback", "*.shop.test"), (true, false)),
+        (ingress("shop", "wildcard", "*.shop.test"), (false, true)),
+        (fallback("shop", "listed", "*.a.listed.test"), (false, false)),
+        (ingress("shop", "no-host", ""), (false, false)),
+    ] {
+        let loses = upgrade::wildcard_loses_names(&route, &namespace).is_some();
+        let regains = upgrade::wildcard_regains_names(&route, &namespace).is_some();
+        assert_eq!((loses, regains), expected, "{}", route.name());
+    }
+    for (source, is_named) in [("rbd", true), ("glusterfs", true), ("nfs", false)] {
+        let pod = object("shop", "p", json!({"spec": {"volumes": [{source: {}}]}}));
+        assert_eq!(upgrade::volume_gets_mounted(&pod, &[]).is_some(), is_named, "{source}");
+    }
 }
 
 #[test]
