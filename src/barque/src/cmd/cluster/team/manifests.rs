@@ -70,6 +70,8 @@ pub struct Team<'a> {
     pub name: &'a str,
     pub settings: &'a Settings,
     pub present: &'a Present,
+    /// Whether a new team gets load balancers and node ports without a flag.
+    pub grants_ports: bool,
 }
 
 impl Team<'_> {
@@ -83,6 +85,11 @@ impl Team<'_> {
              Pod Security {pod_security}, hosts: {}\nnode ports: {node_ports}\nimage storage: {images}",
             if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
         )
+    }
+
+    /// Whether `grants_ports` makes a difference.
+    pub fn uses_default_ports(&self) -> bool {
+        self.quota() != Self { grants_ports: !self.grants_ports, ..*self }.quota()
     }
 
     /// Those to apply.
@@ -175,7 +182,8 @@ impl Team<'_> {
         let mut hard = json!({});
         if !present.keeps(&present.quota) {
             // A team that has lost its quota may have had no ports. Each HTTP-01 challenge takes a node port.
-            let (balancers, node_ports) = if present.is_team() { ("0", "0") } else { ("5", "30") };
+            let (balancers, node_ports) =
+                if present.is_team() || !self.grants_ports { ("0", "0") } else { ("5", "30") };
             hard = json!({CPU: "4", MEMORY: "8Gi", STORAGE: "50Gi", BALANCERS: balancers, NODE_PORTS: node_ports});
             for (resource, count) in COUNTS {
                 hard[format!("count/{resource}")] = json!(count.to_string());
@@ -240,10 +248,13 @@ mod tests {
 
     use super::*;
 
-    fn objects(flags: &str, present: &Present) -> Vec<Value> {
+    fn parse(flags: &str) -> Settings {
         let command = Settings::augment_args(Command::new("create").no_binary_name(true));
-        let settings = Settings::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace()).unwrap());
-        Team { name: "shop", settings: &settings.unwrap(), present }.objects()
+        Settings::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace()).unwrap()).unwrap()
+    }
+
+    fn objects(flags: &str, present: &Present) -> Vec<Value> {
+        Team { name: "shop", settings: &parse(flags), present, grants_ports: true }.objects()
     }
 
     fn created(flags: &str) -> Present {
@@ -266,6 +277,22 @@ mod tests {
         assert_eq!(changed[2], team.limit_range);
         team.quota = Value::Null;
         assert_eq!(objects("", &team)[1]["spec"]["hard"][BALANCERS], "0");
+    }
+
+    #[test]
+    fn in_an_older_cluster_only_flags_give_ports() {
+        for (flags, present, expected, uses_default) in [
+            ("", Present::default(), ["0", "0"], true),
+            ("--load-balancers 2", Present::default(), ["2", "8"], true),
+            ("--load-balancers 0", Present::default(), ["0", "0"], false),
+            ("--load-balancers 5 --node-ports 30", Present::default(), ["5", "30"], false),
+            ("--cpu 8", created(""), ["5", "30"], false),
+        ] {
+            let team = Team { name: "shop", settings: &parse(flags), present: &present, grants_ports: false };
+            let quota = team.quota();
+            assert_eq!([BALANCERS, NODE_PORTS].map(|key| quota[key].as_str().unwrap()), expected, "{flags}");
+            assert_eq!(team.uses_default_ports(), uses_default, "{flags}");
+        }
     }
 
     #[test]

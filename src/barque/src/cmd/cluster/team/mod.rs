@@ -2,6 +2,7 @@
 //! objects with the caller's own rights.
 
 mod account;
+mod generation;
 mod manifests;
 mod settings;
 
@@ -145,20 +146,22 @@ async fn apply(remote: &Remote, objects: Vec<Value>) -> Result<(), CallError> {
 async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, output: Output) -> Result<(), TeamError> {
     let CreateArgs { name, settings, role, ttl, to, existing, dry_run } = args;
     let present = if dry_run && !existing { Present::default() } else { read(remote, &name).await? };
-    let team = Team { name: &name, settings: &settings, present: &present };
+    if !dry_run && !remote.call(GetSurvival {}).await?.body.teams.is_some_and(|teams| teams.isolation) {
+        return Err(TeamError::NoIsolation);
+    }
+    if !present.namespace.is_null() && !existing {
+        return Err(TeamError::Exists(name));
+    }
+    let mut team = Team { name: &name, settings: &settings, present: &present, grants_ports: true };
+    if team.uses_default_ports() {
+        team.grants_ports = grants_ports(remote, &name, dry_run).await?;
+    }
     let (summary, objects) = (team.summary(), team.objects());
     if dry_run {
         let documents: Vec<String> = objects.iter().map(barque_api::yaml::encode_yaml).collect();
         output
             .print(&json!({"apiVersion": "v1", "kind": "List", "items": objects}), documents.join("---\n").trim_end());
         return Ok(());
-    }
-    if !remote.call(GetSurvival {}).await?.body.teams.is_some_and(|teams| teams.isolation) {
-        return Err(TeamError::NoIsolation);
-    }
-
-    if !present.namespace.is_null() && !existing {
-        return Err(TeamError::Exists(name));
     }
     if team.pod_security() == "privileged" {
         barque_process::errln!("Warning: the team can be root on the nodes; --pod-security baseline forbids that");
@@ -180,6 +183,30 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
     grant::run(remote, connection, grant, output).await.map_err(|source| TeamError::NoKubeconfig { name, role, source })
 }
 
+/// Decides [`Team::grants_ports`], and says why unless the cluster is known to be new.
+async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool, CallError> {
+    let command = format!("barque cluster team create {name} --existing");
+    match generation::is_older(remote).await {
+        Ok(false) => Ok(true),
+        Ok(true) => {
+            barque_process::errln!(
+                "Warning: this cluster lacks the defaults of 0.4.0, so only flags give a team load balancers and \
+                 node ports; for those of newer clusters, run `{command} --load-balancers 5 --node-ports 30`"
+            );
+            Ok(false)
+        }
+        // A dry run needs no cluster, and creating a team needs no right to read the settings.
+        Err(error) if dry_run || matches!(error, CallError::Refused { code: 403, .. }) => {
+            barque_process::errln!(
+                "Warning: cannot tell the cluster's defaults ({error}), so the team gets the load balancers and \
+                 node ports of a new cluster; to remove them, run `{command} --load-balancers 0`"
+            );
+            Ok(true)
+        }
+        Err(error) => Err(error),
+    }
+}
+
 async fn read(remote: &Remote, name: &str) -> Result<Present, CallError> {
     let find = |path: String| async move { api::find(remote, &path).await.map(Option::unwrap_or_default) };
     let path = format!("/api/v1/namespaces/{name}");
@@ -199,6 +226,9 @@ async fn change_rights(remote: &Remote, args: &RightsArgs, is_allowed: bool, out
     }
     if is_allowed {
         apply(remote, rights.iter().flat_map(|right| manifests::grant(namespace, *right)).collect()).await?;
+        if rights.contains(&Right::Nfs) {
+            barque_process::errln!("Warning: the right nfs also allows rbd, cephfs and glusterfs volumes");
+        }
     } else {
         for right in rights {
             for resource in ["rolebindings", "roles"] {
