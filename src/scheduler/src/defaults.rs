@@ -13,7 +13,7 @@ use barque_api::k8s_openapi::api::core::v1::{ReplicationController, Service};
 use barque_runtime::ObjectName;
 
 use crate::plan::are_alike;
-use crate::pod::{PodInfo, Shape};
+use crate::pod::{Extended, PodInfo, Shape};
 use crate::profile::Plugin;
 use crate::selector::{Labels, Requirement, Selector};
 use crate::spread::Constraint;
@@ -122,7 +122,8 @@ fn with_devices(state: &ClusterState, pod: &PodInfo, shape: &Arc<Shape>) -> Opti
     if !state.profile(pod).filters.has(Plugin::DynamicResources) {
         return None;
     }
-    let extended = shape.extended.with_classes(state.devices(), pod)?;
+    let resources = shape.extended.resources.with_classes(state.devices(), pod)?;
+    let extended = Extended { resources, ..shape.extended.clone() };
     Some(Arc::new(Shape { extended, ..Shape::clone(shape) }))
 }
 

@@ -14,7 +14,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::world::format_time;
 use barque_api::{Reason, StatusError};
-use barque_runtime::client::STALE_TERM;
 use barque_runtime::duty::is_undecided;
 use barque_runtime::events::{EventFilter, record_events_of};
 use barque_runtime::{
@@ -27,6 +26,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::SCHEDULER_NAME;
+pub use crate::compat::duty_enforcing_read_write_once;
 use crate::devices::{self, ClaimStep};
 use crate::failure::{Causes, Failure, Rejection};
 use crate::gang::Group;
@@ -73,6 +73,14 @@ impl Default for SchedulerOptions {
     }
 }
 
+impl SchedulerOptions {
+    /// Sets, for the current `profiles`, whether Pods that share a `ReadWriteOnce` claim are placed on one node.
+    #[must_use]
+    pub fn enforce_read_write_once(self, enforces: bool) -> Self {
+        Self { profiles: Arc::new(self.profiles.enforcing_read_write_once(enforces)), ..self }
+    }
+}
+
 /// Changes read from the history in one go.
 const CHANGES_PER_READ: usize = 4_096;
 
@@ -92,12 +100,6 @@ type Note = (Arc<str>, EventNote);
 #[must_use]
 pub fn duty(options: SchedulerOptions) -> Arc<dyn Duty> {
     Arc::new(Scheduler::new(options, plan))
-}
-
-/// As [`duty`], but Pods that share a `ReadWriteOnce` claim are placed on one node.
-#[must_use]
-pub fn duty_enforcing_read_write_once(options: SchedulerOptions) -> Arc<dyn Duty> {
-    duty(SchedulerOptions { profiles: Arc::new(options.profiles.enforcing_read_write_once()), ..options })
 }
 
 /// The duty; tests put in a planning of their own.
@@ -676,7 +678,7 @@ impl<'a> Run<'a> {
     }
 
     fn bind_failed(&mut self, bind: &Bind, error: &StatusError, now: Instant) {
-        if error.message.contains(STALE_TERM) || matches!(error.reason, Reason::NotFound | Reason::Conflict) {
+        if matches!(error.reason, Reason::NotFound | Reason::Conflict) {
             debug!(pod = %bind.pod.name, node = %bind.node, %error, "bind refused");
         } else {
             warn!(pod = %bind.pod.name, node = %bind.node, %error, "bind failed");

@@ -76,10 +76,6 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    fn is_about_reach(&self) -> bool {
-        matches!(self, Self::Feature(text) if text.starts_with("node(s) "))
-    }
-
     /// The plugin that rejects for this reason.
     #[must_use]
     pub fn plugin(&self) -> Plugin {

@@ -8,6 +8,7 @@
 
 pub mod affinity;
 pub mod budget;
+mod compat;
 pub mod config;
 pub mod defaults;
 pub mod devices;

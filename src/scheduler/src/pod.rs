@@ -17,7 +17,7 @@ use barque_runtime::{Alike, ObjectName, Record};
 
 use crate::SCHEDULER_NAME;
 use crate::affinity::{Term, Terms, WeightedTerm};
-use crate::devices::{DeviceClaim, Extended};
+use crate::devices::{DeviceClaim, ExtendedResources};
 use crate::failure::{Causes, Missing};
 use crate::node::{RECURSIVE_READ_ONLY, TaintInfo, image_name};
 use crate::reach::Demand;
@@ -227,7 +227,7 @@ pub struct Shape {
     pub survivors: u32,
     /// Its claims for devices, in its namespace.
     pub devices: Vec<DeviceClaim>,
-    /// Extended resources that devices may provide.
+    /// Everything else that it asks for.
     pub extended: Extended,
     /// What nodes have to declare.
     pub features: Vec<&'static str>,
@@ -235,6 +235,18 @@ pub struct Shape {
     pub unsupported: Option<&'static str>,
     /// Something the Pod refers to and that is not there.
     pub missing: Option<Missing>,
+}
+
+/// The sealed part of a [`Shape`]. A new requirement of Pods is a field here.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub struct Extended {
+    /// Extended resources that devices may provide.
+    pub(crate) resources: ExtendedResources,
+    /// Its namespace, and its value of [`uniqueness::ANNOTATION`].
+    pub(crate) unique: Option<ObjectName>,
+    /// What its volumes ask of a node, as far as its own spec shows.
+    pub(crate) demands: Vec<Demand>,
 }
 
 /// A claim that a Pod mounts.
@@ -255,15 +267,7 @@ pub struct Disk {
     pub read_only: bool,
 }
 
-/// Begins the id of the disk that stands for a value of [`uniqueness::ANNOTATION`]. No claim's name has a space.
-const UNIQUE: &str = "unique ";
-
 impl Disk {
-    /// Whether it stands for data that one Pod of its namespace may use, on whichever node.
-    pub(crate) fn is_unique(&self) -> bool {
-        self.id.starts_with(UNIQUE)
-    }
-
     /// Whether both cannot be mounted on one node.
     #[must_use]
     pub fn conflicts(&self, other: &Self) -> bool {
@@ -279,16 +283,23 @@ impl Shape {
         self.terms.is_some()
             || !self.hard_spread.is_empty()
             || !self.soft_spread.is_empty()
-            || !self.claims.is_empty()
-            || !self.disks.is_empty()
+            || self.uses_storage()
             || self.needs_devices()
             || self.survivors > 0
+    }
+
+    /// Whether the volume filters apply to it.
+    pub(crate) fn uses_storage(&self) -> bool {
+        !self.claims.is_empty()
+            || !self.disks.is_empty()
+            || self.extended.unique.is_some()
+            || !self.extended.demands.is_empty()
     }
 
     /// Whether it needs devices, on some nodes at least.
     #[must_use]
     pub fn needs_devices(&self) -> bool {
-        !self.devices.is_empty() || self.extended.claim().is_some()
+        !self.devices.is_empty() || self.extended.resources.claim().is_some()
     }
 
     /// Whether `nodeSelector` and required affinity admit a node.
@@ -332,6 +343,7 @@ impl Shape {
                 term.names.get_or_insert_with(|| vec![target.clone()]).retain(|name| name == target);
             }
         }
+        let unique = uniqueness::key(meta.annotations.as_ref()).filter(|_| !barque_faults::bug(Bug::TwinStartsEarly));
         let (devices, missing) = devices(pod_name, spec, status);
         let constraints = spec.topology_spread_constraints.as_deref().unwrap_or_default();
         let spread = |hard: bool| {
@@ -350,11 +362,15 @@ impl Shape {
             terms: affinity.and_then(|a| terms(namespace, a)).map(Arc::new),
             never_preempts: target.is_some() || spec.preemption_policy.as_deref() == Some("Never"),
             claims: claims(pod_name, spec),
-            disks: disks(pod, spec),
+            disks: disks(spec),
             images: images(spec),
             survivors: survivors.unwrap_or(0),
             devices,
-            extended: Extended::of(spec),
+            extended: Extended {
+                resources: ExtendedResources::of(spec),
+                unique: unique.map(|key| ObjectName::new(namespace, key)),
+                demands: Demand::of_pod(pod),
+            },
             features: features(spec),
             unsupported: unsupported(spec),
             missing,
@@ -421,11 +437,8 @@ fn claims(pod_name: &str, spec: &PodSpec) -> Vec<ClaimRef> {
 }
 
 /// Source: upstream's `VolumeRestrictions`.
-fn disks(pod: &Pod, spec: &PodSpec) -> Vec<Disk> {
-    let meta = &pod.metadata;
-    let namespace = meta.namespace.as_deref().unwrap_or_default();
-    let key = uniqueness::key(meta.annotations.as_ref()).filter(|_| !barque_faults::bug(Bug::TwinStartsEarly));
-    let mut disks = Vec::from_iter(key.map(|key| Disk { id: format!("{UNIQUE}{namespace} {key}"), read_only: false }));
+fn disks(spec: &PodSpec) -> Vec<Disk> {
+    let mut disks = Vec::new();
     for volume in spec.volumes.iter().flatten() {
         if let Some(disk) = &volume.gce_persistent_disk {
             disks.push(Disk { id: format!("gce {}", disk.pd_name), read_only: disk.read_only == Some(true) });
@@ -444,7 +457,6 @@ fn disks(pod: &Pod, spec: &PodSpec) -> Vec<Disk> {
             }
         }
     }
-    disks.extend(Demand::of_pod(pod).iter().map(|demand| Disk { id: demand.id(), read_only: true }));
     disks.sort();
     disks
 }

@@ -327,10 +327,10 @@ impl Profiles {
         Self { all: profiles.into_iter().map(Arc::new).collect(), enforces_read_write_once: false }
     }
 
-    /// The same, but Pods that share a `ReadWriteOnce` claim are placed on one node.
+    /// Sets whether Pods that share a `ReadWriteOnce` claim are placed on one node.
     #[must_use]
-    pub(crate) fn enforcing_read_write_once(&self) -> Self {
-        Self { enforces_read_write_once: true, ..self.clone() }
+    pub(crate) fn enforcing_read_write_once(&self, enforces: bool) -> Self {
+        Self { enforces_read_write_once: enforces, ..self.clone() }
     }
 
     pub(crate) fn enforces_read_write_once(&self) -> bool {

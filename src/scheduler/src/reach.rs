@@ -9,11 +9,10 @@ use barque_api::volume_properties::{
     AUTOMOUNT, Backing, Client, NodeStorage, Properties, Reach, fenced_data, fenced_volumes, shared_paths,
 };
 
-use crate::failure::Rejection;
 use crate::selector::Labels;
 
 /// What a volume asks of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Demand {
     Client(Client),
     Driver(String),
@@ -44,31 +43,30 @@ impl Demand {
         for claim in fenced_volumes(pod).into_iter().filter_map(|volume| volume.persistent_volume_claim.as_ref()) {
             all.push(Self::Claim { name: claim.claim_name.clone(), shared: shared_paths(&pod.metadata).to_owned() });
         }
+        all.sort_by(|a, b| a.rank().cmp(&b.rank()));
         all
     }
 
-    /// A Pod's shape is a released type, so it carries each demand as the id of a read-only disk.
-    pub fn id(&self) -> String {
+    /// The first unmet demand is reported, whatever the order of the volumes.
+    fn rank(&self) -> (u8, &str) {
         match self {
-            Self::Client(client) => format!("client {}", client.name()),
-            Self::Driver(driver) => format!("driver {driver}"),
-            Self::Data(path) => format!("data {path}"),
-            Self::Claim { name, shared } => format!("claim {name} {shared}"),
+            Self::Claim { name, .. } => (0, name.as_str()),
+            Self::Client(client) => (1, client.name()),
+            Self::Data(path) => (2, path.as_str()),
+            Self::Driver(driver) => (3, driver.as_str()),
         }
     }
+}
 
-    /// `None` for the id of a real disk.
-    pub fn from_id(id: &str) -> Option<Self> {
-        match id.split_once(' ')? {
-            ("client", name) => Client::all().find(|it| it.name() == name).map(Self::Client),
-            ("driver", driver) => Some(Self::Driver(driver.to_owned())),
-            ("data", path) => Some(Self::Data(path.to_owned())),
-            ("claim", rest) => rest
-                .split_once(' ')
-                .map(|(name, shared)| Self::Claim { name: name.to_owned(), shared: shared.to_owned() }),
-            _ => None,
-        }
-    }
+/// What a node lacks for a volume.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lack {
+    Client(Client),
+    Driver,
+    /// Nodes disagree on whether a host path is on a share.
+    Agreement,
+    Share,
+    OwnDisk,
 }
 
 /// What a node must have for one Pod, as the cluster is now.
@@ -113,34 +111,26 @@ impl Reports {
     }
 
     /// Why a node is known not to have what is required.
-    pub fn reject(&self, required: &Required, node: &str) -> Option<Rejection> {
+    pub fn reject(&self, required: &Required, node: &str) -> Option<Lack> {
         let report = || self.storage.get(node).map(|(report, _)| report);
         if let Some(client) = required.clients.iter().find(|it| report().is_some_and(|report| !report.has(**it))) {
-            return Some(Rejection::Feature(match client {
-                Client::Rbd => "node(s) didn't have the rbd client",
-                Client::CephFs => "node(s) didn't have the cephfs client",
-                Client::GlusterFs => "node(s) didn't have the glusterfs client",
-                Client::Iscsi => "node(s) didn't have the iscsi client",
-                _ => "node(s) didn't have the volume's client",
-            }));
+            return Some(Lack::Client(*client));
         }
         // An agent that reports its storage has a CSINode as soon as it has a driver.
         let lacks = |driver: &String| self.drivers.get(node).map_or(report().is_some(), |all| !all.contains(driver));
         if required.drivers.iter().any(lacks) {
-            return Some(Rejection::Feature("node(s) didn't have the volume's CSI driver"));
+            return Some(Lack::Driver);
         }
         required.data.iter().find_map(|(path, backings)| {
             // Records name no volume, so either could be another's data.
             if backings.len() > 1 && backings.contains(&Backing::OwnDisk) {
-                return Some(Rejection::Feature("node(s) disagreed on whether the hostPath is on a share"));
+                return Some(Lack::Agreement);
             }
             let reaches = report().map(|report| backings.iter().any(|backing| report.reaches(path, backing)));
             match (backings.first()?, reaches) {
                 (_, Some(true)) | (Backing::Share(_), None) => None,
-                (Backing::Share(_), _) => {
-                    Some(Rejection::Feature("node(s) didn't have the share of the hostPath mounted"))
-                }
-                _ => Some(Rejection::Feature("node(s) didn't have the disk with the data of the hostPath")),
+                (Backing::Share(_), _) => Some(Lack::Share),
+                _ => Some(Lack::OwnDisk),
             }
         })
     }

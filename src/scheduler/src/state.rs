@@ -88,8 +88,8 @@ pub struct ClusterState {
     selecting: Selecting,
     /// Pods by owner that ask to survive the loss of a zone.
     kin: HashMap<Arc<str>, u32>,
-    /// Placed Pods by claim.
-    claim_users: HashMap<ObjectName, HashMap<Slot, u32>>,
+    /// Placed Pods by what they use.
+    users: HashMap<Used, HashMap<Slot, u32>>,
     /// Nodes that have an image.
     images: HashMap<Arc<str>, u32>,
     topologies: Topologies,
@@ -305,12 +305,12 @@ impl ClusterState {
     /// How many placed Pods use a claim.
     #[must_use]
     pub fn users_of(&self, claim: &ObjectName) -> u32 {
-        self.users_by_node(claim).map(|(_, count)| count).sum()
+        self.users_by_node(&Used::Claim(claim.clone())).map(|(_, count)| count).sum()
     }
 
     /// The same for each node that has any.
-    pub(crate) fn users_by_node(&self, claim: &ObjectName) -> impl Iterator<Item = (Slot, u32)> {
-        self.claim_users.get(claim).into_iter().flatten().map(|(slot, count)| (*slot, *count))
+    pub(crate) fn users_by_node(&self, used: &Used) -> impl Iterator<Item = (Slot, u32)> {
+        self.users.get(used).into_iter().flatten().map(|(slot, count)| (*slot, *count))
     }
 
     /// How many nodes have an image.
@@ -413,8 +413,8 @@ impl ClusterState {
             place.usage.add(pod);
             place.pods.insert(pod.name.clone(), Arc::clone(pod));
         }
-        for claim in claims_of(pod).chain(unique_key(pod)) {
-            *self.claim_users.entry(claim).or_default().entry(slot).or_insert(0) += 1;
+        for used in Used::by(pod) {
+            *self.users.entry(used).or_default().entry(slot).or_insert(0) += 1;
         }
         let population = Population { namespace: Arc::clone(&pod.name.namespace), labels: Arc::clone(&pod.labels) };
         let head = self.populations.entry(population).or_default().entry(slot).or_default();
@@ -434,8 +434,8 @@ impl ClusterState {
             place.usage.remove(pod);
             place.pods.remove(&pod.name);
         }
-        for claim in claims_of(pod).chain(unique_key(pod)) {
-            decrement(&mut self.claim_users, &claim, slot);
+        for used in Used::by(pod) {
+            decrement(&mut self.users, &used, slot);
         }
         let population = Population { namespace: Arc::clone(&pod.name.namespace), labels: Arc::clone(&pod.labels) };
         if let Some(heads) = self.populations.get_mut(&population) {
@@ -486,10 +486,18 @@ pub fn claims_of(pod: &PodInfo) -> impl Iterator<Item = ObjectName> {
     claims.map(|claim| ObjectName::new(Arc::clone(&pod.name.namespace), Arc::clone(&claim.name)))
 }
 
-/// The name under which the Pods with a Pod's `barque.dev/unique` are counted, like the users of a claim.
-pub(crate) fn unique_key(pod: &PodInfo) -> Option<ObjectName> {
-    let disk = pod.shape.disks.iter().find(|disk| disk.is_unique())?;
-    Some(ObjectName::new(Arc::clone(&pod.name.namespace), disk.id.as_str()))
+/// Something whose users are counted, because not all Pods may share it.
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) enum Used {
+    Claim(ObjectName),
+    /// A value of `barque.dev/unique` in a namespace.
+    Unique(ObjectName),
+}
+
+impl Used {
+    pub fn by(pod: &PodInfo) -> impl Iterator<Item = Self> {
+        claims_of(pod).map(Self::Claim).chain(pod.shape.extended.unique.clone().map(Self::Unique))
+    }
 }
 
 fn decrement<K: Eq + std::hash::Hash>(map: &mut HashMap<K, HashMap<Slot, u32>>, key: &K, slot: Slot) {

@@ -271,7 +271,7 @@ fn pods_with_one_read_write_once_claim_share_a_node_where_that_is_enforced() {
     for (enforces, nodes) in [(false, 3), (true, 1)] {
         let profiles = crate::profile::Profiles::default();
         let mut state =
-            ClusterState::new(Arc::new(if enforces { profiles.enforcing_read_write_once() } else { profiles }));
+            ClusterState::new(Arc::new(if enforces { profiles.enforcing_read_write_once(true) } else { profiles }));
         for name in ["a", "b", "c"] {
             state.set_node(node_in(name, "z1"));
         }

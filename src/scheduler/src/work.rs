@@ -58,7 +58,7 @@ pub struct Checkpoint {
 }
 
 fn mounts(pod: &PodInfo) -> bool {
-    !pod.shape.claims.is_empty() || !pod.shape.disks.is_empty()
+    pod.shape.uses_storage()
 }
 
 impl<'a> Work<'a> {

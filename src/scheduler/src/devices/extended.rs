@@ -32,7 +32,7 @@ const MAX_NAME: usize = 253;
 
 /// What a Pod asks for of extended resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Extended {
+pub(crate) struct ExtendedResources {
     containers: Vec<Asking>,
     /// Resources that devices can provide, with their classes.
     classes: Vec<(Arc<str>, Arc<str>)>,
@@ -78,7 +78,7 @@ impl Asking {
 /// Requests of the claim, and which of them serve which container.
 type Asked = (Vec<DeviceRequest>, Vec<ContainerExtendedResourceRequest>);
 
-impl Extended {
+impl ExtendedResources {
     /// What the containers of a Pod ask for.
     #[must_use]
     pub fn of(spec: &PodSpec) -> Self {
@@ -231,9 +231,9 @@ impl Devices {
         node: &NodeInfo,
         ready_within: i64,
     ) -> Result<Option<Need>, Rejection> {
-        let Some(name) = pod.shape.extended.claim() else { return Ok(None) };
+        let Some(name) = pod.shape.extended.resources.claim() else { return Ok(None) };
         let key = ObjectName::new(Arc::clone(&pod.name.namespace), Arc::clone(name));
-        let (requests, mappings) = pod.shape.extended.asked(&node.allocatable);
+        let (requests, mappings) = pod.shape.extended.resources.asked(&node.allocatable);
         let stored = self.claim(&key);
         let Some(allocation) = self.allocation(&key) else {
             if stored.is_some() {
@@ -278,7 +278,7 @@ mod tests {
         let of = |init: Value| {
             let pod = pod("p", json!({"initContainers": init, "containers": [wants("main", 1)]}));
             let classes = vec![(Arc::from("example.com/gpu"), Arc::from("gpu"))];
-            let extended = Extended { classes, ..pod.shape.extended.clone() };
+            let extended = ExtendedResources { classes, ..pod.shape.extended.resources.clone() };
             let (requests, mappings) = extended.asked(&Resources::default());
             let count = |request: &DeviceRequest| request.exactly.as_ref().and_then(|exactly| exactly.count);
             let requests: Vec<_> = requests.iter().map(|r| format!("{}: {:?}", r.name, count(r))).collect();

@@ -26,10 +26,12 @@ use barque_runtime::ObjectName;
 use crate::affinity::Namespaces;
 use crate::failure::{Causes, Missing, Rejection};
 use crate::node::NodeInfo;
+pub use crate::pod::Extended;
 use crate::pod::{NodeTerm, PodInfo};
 
 use allocate::Request;
-pub use extended::{Extended, is_for_extended};
+pub(crate) use extended::ExtendedResources;
+pub use extended::is_for_extended;
 use holdings::Holdings;
 pub use inventory::{DeviceId, Devices};
 
@@ -223,7 +225,7 @@ impl Devices {
     /// Claims that have devices which only this Pod, or nobody, waits for: if
     /// it can run nowhere with them they are better given back.
     pub fn idle_claims(&self, pod: &PodInfo) -> Vec<Arc<ResourceClaim>> {
-        let names = pod.shape.devices.iter().map(|claim| &claim.name).chain(pod.shape.extended.claim());
+        let names = pod.shape.devices.iter().map(|claim| &claim.name).chain(pod.shape.extended.resources.claim());
         let key = |name: &Arc<str>| ObjectName::new(Arc::clone(&pod.name.namespace), Arc::clone(name));
         let claims = names.filter_map(|name| self.claim(&key(name)));
         // One for extended resources is in the way also without devices.

@@ -100,7 +100,7 @@ impl GeneralGroup {
             zones: Siblings::new(state, pod.owner.as_ref().filter(|_| pod.shape.survivors > 0)),
             kin: kin(work, pod),
             rivals: Rivals::new(state, pod, needs.as_ref()),
-            scans: scans || needs.is_some() || devices.is_some() || !pod.shape.disks.is_empty(),
+            scans: scans || devices.is_some() || pod.shape.uses_storage(),
             needs,
             required,
             devices,
@@ -240,7 +240,10 @@ impl GeneralGroup {
                 let taken = !disks.is_empty()
                     && others()
                         .any(|other| other.shape.disks.iter().any(|used| disks.iter().any(|d| d.conflicts(used))));
-                taken.then_some(Rejection::Disk)
+                // The rivals do not include a twin for which room is only kept.
+                let unique = &pod.shape.extended.unique;
+                let has_twin = unique.is_some() && others().any(|other| other.shape.extended.unique == *unique);
+                (taken || has_twin).then_some(Rejection::Disk)
             }
             Plugin::NodeVolumeLimits => {
                 let fine = self.needs.is_none() || has_slots(work.state.storage(), node, pod, others());
@@ -248,7 +251,7 @@ impl GeneralGroup {
             }
             Plugin::VolumeBinding => {
                 let unbound = self.needs.as_ref().and_then(|needs| needs.reject(node, &work.taken));
-                unbound.or_else(|| work.state.storage().reports.reject(&self.required, &node.name))
+                unbound.or_else(|| work.state.storage().reports.reject(&self.required, &node.name).map(Rejection::from))
             }
             Plugin::VolumeZone => self.needs.as_ref()?.reject_zone(node),
             Plugin::PodTopologySpread => {
@@ -279,8 +282,7 @@ impl GeneralGroup {
             [Plugin::VolumeRestrictions, Plugin::NodeVolumeLimits, Plugin::VolumeBinding, Plugin::VolumeZone];
         const ABOUT_PODS: [Plugin; 2] = [Plugin::PodTopologySpread, Plugin::InterPodAffinity];
         let filters = work.state.profile(pod).filters;
-        let volumes: &[Plugin] =
-            if pod.shape.claims.is_empty() && pod.shape.disks.is_empty() { &[] } else { &ABOUT_VOLUMES };
+        let volumes: &[Plugin] = if pod.shape.uses_storage() { &ABOUT_VOLUMES } else { &[] };
         // The search for devices is the most expensive filter.
         let devices: &[Plugin] = if pod.shape.needs_devices() { &[Plugin::DynamicResources] } else { &[] };
         let mut plugins = volumes.iter().chain(&ABOUT_PODS).chain(devices).filter(|plugin| filters.has(**plugin));

@@ -47,11 +47,7 @@ impl Key {
     /// and groups that look at few nodes or none are quickly made.
     fn lasts(&self) -> bool {
         let shape = &self.shape;
-        shape.claims.is_empty()
-            && shape.disks.is_empty()
-            && !shape.needs_devices()
-            && shape.missing.is_none()
-            && shape.named_nodes().is_none()
+        !shape.uses_storage() && !shape.needs_devices() && shape.missing.is_none() && shape.named_nodes().is_none()
     }
 }
 

@@ -2,16 +2,14 @@
 
 use std::collections::HashMap;
 
-use barque_runtime::ObjectName;
-
 use crate::failure::Rejection;
 use crate::pod::PodInfo;
-use crate::state::{ClusterState, Slot, claims_of, unique_key};
+use crate::state::{ClusterState, Slot, Used};
 use crate::storage::Needs;
 
 /// The Pods on each node that have one thing.
 struct Users {
-    name: ObjectName,
+    name: Used,
     /// Why they keep the Pod off a node.
     rejection: Rejection,
     by_node: HashMap<Slot, i64>,
@@ -22,13 +20,16 @@ pub struct Rivals(Vec<Users>);
 
 impl Rivals {
     pub fn new(state: &ClusterState, pod: &PodInfo, needs: Option<&Needs>) -> Self {
-        let mut names = Vec::from_iter(unique_key(pod).map(|key| (key, Rejection::Twin)));
+        let mut names =
+            Vec::from_iter(pod.shape.extended.unique.clone().map(|key| (Used::Unique(key), Rejection::Twin)));
         if let Some(needs) = needs {
-            names.extend(needs.exclusive.iter().map(|claim| (claim.clone(), Rejection::ClaimInUse)));
+            names.extend(needs.exclusive.iter().map(|claim| (Used::Claim(claim.clone()), Rejection::ClaimInUse)));
             let of_one_node = needs.of_one_node.iter().filter(|_| state.profiles().enforces_read_write_once());
-            names.extend(of_one_node.chain(&needs.of_rbd).map(|claim| (claim.clone(), Rejection::ClaimOnOtherNode)));
+            names.extend(
+                of_one_node.chain(&needs.of_rbd).map(|claim| (Used::Claim(claim.clone()), Rejection::ClaimOnOtherNode)),
+            );
         }
-        let users = |(name, rejection): (ObjectName, Rejection)| {
+        let users = |(name, rejection): (Used, Rejection)| {
             let by_node = state.users_by_node(&name).map(|(slot, count)| (slot, i64::from(count))).collect();
             Users { name, rejection, by_node }
         };
@@ -38,7 +39,7 @@ impl Rivals {
     /// A Pod comes to a node (`by` is 1), or leaves it (-1).
     pub fn shift(&mut self, other: &PodInfo, slot: Slot, by: i64) {
         for users in &mut self.0 {
-            if claims_of(other).chain(unique_key(other)).any(|name| name == users.name) {
+            if Used::by(other).any(|name| name == users.name) {
                 *users.by_node.entry(slot).or_insert(0) += by;
             }
         }
