@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::nodes::{Nodes, STEADY};
 use super::step::{self, Step};
-use super::stuck::{Stuck, is_starting, stuck};
+use super::stuck::{Stage, is_starting, stuck};
 use super::targets::{self, Spread};
 use super::workload::{Obstacle, Replica, Workload};
 use crate::profile::Profiles;
@@ -241,7 +241,7 @@ impl Planner {
     }
 }
 
-pub type StuckPods<'a> = HashMap<String, Vec<(Replica<'a>, Stuck)>>;
+pub type StuckPods<'a> = HashMap<String, Vec<(Replica<'a>, Stage)>>;
 
 fn attempts_of<'a>(all: &'a mut HashMap<String, Attempts>, workload: &Workload<'_>, at: Instant) -> &'a mut Attempts {
     let new = || Attempts {
@@ -255,7 +255,7 @@ fn attempts_of<'a>(all: &'a mut HashMap<String, Attempts>, workload: &Workload<'
     all.entry(workload.set.uid().to_owned()).or_insert_with(new)
 }
 
-fn creation(workload: &Workload<'_>, old: &Replica<'_>, node: &str, why: Option<Stuck>) -> Result<Action, Obstacle> {
+fn creation(workload: &Workload<'_>, old: &Replica<'_>, node: &str, why: Option<Stage>) -> Result<Action, Obstacle> {
     let kind = WriteKind::Create(workload.surge(old, node)?);
     let write = Write { resource: "pods", namespace: workload.namespace().to_owned(), name: String::new(), kind };
     let why = why.map_or_else(|| "the replicas are not spread".to_owned(), |why| why.to_string());

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::stuck::Stuck;
 use barque_runtime::{ObjectName, Snapshot};
 
 use super::workload::Replica;
@@ -17,8 +18,9 @@ const GRACE: Duration = Duration::from_secs(10);
 /// Of one Pod.
 const MAX_EVENTS: usize = 64;
 
+/// The stage of its start at which a Pod is stuck. It decides which nodes the Pod may move to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Stuck {
+pub enum Stage {
     #[error("its image cannot be pulled")]
     Image,
     #[error("its sandbox cannot be created")]
@@ -35,17 +37,15 @@ pub fn is_starting(pod: &Replica<'_>) -> bool {
 }
 
 /// Only a reported failure counts: neither a slow pull, nor a crash, nor a wrong configuration.
-pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<Stuck> {
+pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<Stage> {
     if !is_starting(pod) || !pod.has_kept("PodScheduled", GRACE, now) || !pod.has_kept("Ready", GRACE, now) {
         return None;
     }
     let status = pod.record.field(&["status"])?;
     let lists = ["initContainerStatuses", "containerStatuses"].into_iter().filter_map(|list| status[list].as_array());
-    let reported = lists.flatten().find_map(|container| match container["state"]["waiting"]["reason"].as_str()? {
-        "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" => Some(Stuck::Image),
-        "CreateContainerError" | "RunContainerError" => Some(Stuck::Container),
-        _ => None,
-    });
+    let mut reasons = lists.flatten().filter_map(Stuck::of_container).filter(|it| it.may_lie_with_node());
+    let reported = reasons
+        .find_map(|it| if it.is_image() { Some(Stage::Image) } else { it.is_container().then_some(Stage::Container) });
     if reported.is_some() || pod.is("PodReadyToStartContainers") {
         return reported;
     }
@@ -53,9 +53,9 @@ pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<S
     let (namespace, prefix) = (&*pod.record.key().object.namespace, format!("{}.", pod.name()));
     let events = snapshot.list_after("events", Some(namespace), Some(&ObjectName::new(namespace, prefix.as_str())));
     let events = events.take_while(|event| event.key().object.name.starts_with(&prefix)).take(MAX_EVENTS);
-    let failures = events.filter_map(|event| match event.text(&["reason"]).as_str() {
-        "FailedCreatePodSandBox" => Some((event.revision(), Stuck::Sandbox)),
-        "FailedMount" => Some((event.revision(), Stuck::Mount)),
+    let failures = events.filter_map(|event| match Stuck::parse(&event.text(&["reason"]))? {
+        Stuck::FailedCreatePodSandBox => Some((event.revision(), Stage::Sandbox)),
+        Stuck::FailedMount => Some((event.revision(), Stage::Mount)),
         _ => None,
     });
     failures.max_by_key(|(revision, _)| *revision).map(|(_, why)| why)
@@ -68,8 +68,8 @@ pub fn stranded(snapshot: &Snapshot, now: Timestamp) -> BTreeMap<String, Vec<Str
         || snapshot.list("nodes", None).filter_map(|it| Some(NodeInfo::of(&*it.typed::<Node>().ok()?))).collect();
     for pod in Replica::all(snapshot).filter(|pod| pod.replaces().is_none()) {
         let is_stranded = match stuck(snapshot, &pod, now) {
-            Some(Stuck::Sandbox) => true,
-            Some(Stuck::Image) => pod.record.typed_once::<Pod>().is_ok_and(|typed| {
+            Some(Stage::Sandbox) => true,
+            Some(Stage::Image) => pod.record.typed_once::<Pod>().is_ok_and(|typed| {
                 let info = PodInfo::of(&typed);
                 let has_images =
                     |node: &&NodeInfo| info.shape.images.iter().all(|image| node.images.contains_key(image));

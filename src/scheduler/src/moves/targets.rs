@@ -7,7 +7,7 @@ use std::sync::Arc;
 use barque_runtime::ObjectName;
 
 use super::nodes::Nodes;
-use super::stuck::Stuck;
+use super::stuck::Stage;
 use super::workload::{Replica, Workload};
 use crate::explain::{Verdict, explain};
 use crate::pod::PodInfo;
@@ -108,7 +108,7 @@ pub fn for_stuck(
     state: &mut ClusterState,
     workload: &Workload<'_>,
     old: &Replica<'_>,
-    why: Stuck,
+    why: Stage,
     is_open: impl Fn(&str) -> bool,
     may_guess: impl Fn(&str) -> bool,
 ) -> Option<(String, bool)> {
@@ -128,7 +128,7 @@ fn promising(
     state: &ClusterState,
     workload: &Workload<'_>,
     pod: &PodInfo,
-    why: Stuck,
+    why: Stage,
     is_open: impl Fn(&str) -> bool,
     may_guess: impl Fn(&str) -> bool,
 ) -> Option<String> {
@@ -139,9 +139,9 @@ fn promising(
     };
     let is_promising = |node: &str| match why {
         // A sandbox is much the same for all Pods.
-        Stuck::Sandbox => true,
-        Stuck::Image | Stuck::Container => proven.contains(node) || has_images(node),
-        Stuck::Mount => proven.contains(node),
+        Stage::Sandbox => true,
+        Stage::Image | Stage::Container => proven.contains(node) || has_images(node),
+        Stage::Mount => proven.contains(node),
     };
     let open: Vec<String> = suitable(state, pod).into_iter().map(|it| it.node).filter(|node| is_open(node)).collect();
     open.iter().find(|node| is_promising(node)).or_else(|| open.iter().find(|node| may_guess(node))).cloned()
