@@ -307,6 +307,8 @@ async fn budgeted_moves(cluster: &Cluster, nodes: &[String]) {
     let all = json!({"spec": {"minAvailable": 3}});
     let _ = client.patch(&format!("{budgets}/web"), "merge", &all).await.unwrap().expect(200);
     await_budget(&client, &format!("{budgets}/web"), 3).await;
+    let evictions = schedule(cluster, &["rebalance", "--evict", "--moves", "1"]);
+    assert!(evictions.contains(refused), "{evictions}");
     assert_eq!(results("1"), ["evicted"]);
     eventually("one of three ordinary Pods runs elsewhere", || async {
         let list = client.get(&format!("/api/v1/namespaces/{namespace}/pods")).await.unwrap().expect(200).json();

@@ -2,21 +2,37 @@
 
 use std::sync::Arc;
 
+use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::PodSpec;
 use barque_api::volume_properties::Client;
 use barque_runtime::Duty;
+use serde_json::Value;
 
 use crate::devices::{Devices, ExtendedResources};
 use crate::duty::{SchedulerOptions, duty};
 use crate::failure::Rejection;
+use crate::load::LoadError;
+use crate::moves::{Obstacle, Proposal, Strategy};
 use crate::pod::{Extended, PodInfo};
+use crate::profile::Profiles;
 use crate::reach::Lack;
+use crate::rebalance::{Limits, Move};
 use crate::resources::Resources;
 
 /// The scheduler with [`SchedulerOptions::enforce_read_write_once`].
 #[must_use]
 pub fn duty_enforcing_read_write_once(options: SchedulerOptions) -> Arc<dyn Duty> {
     duty(options.enforce_read_write_once(true))
+}
+
+/// The moves of a [`Proposal`] with [`Strategy::Surge`].
+pub fn propose(
+    objects: Vec<Value>,
+    profiles: Arc<Profiles>,
+    limits: Limits,
+) -> Result<Vec<(Move, Result<Object, Obstacle>)>, LoadError> {
+    let moves = Proposal::new(objects, profiles, limits, Strategy::Surge)?.moves;
+    Ok(moves.into_iter().filter_map(|(proposed, surge)| Some((proposed, surge.transpose()?))).collect())
 }
 
 impl Extended {

@@ -15,7 +15,8 @@ mod targets;
 mod tests;
 mod workload;
 
-pub use manual::propose;
+pub use crate::compat::propose;
+pub use manual::{Proposal, Strategy};
 pub use mover::Mover;
 pub use nodes::penalty;
 pub use step::TIMEOUT;

@@ -11,11 +11,13 @@ use tokio::time::Instant;
 
 use super::manual::snapshot_of;
 use super::planner::Planner;
+use super::{Obstacle, Proposal, Strategy, propose};
 use crate::explain::explain;
 use crate::fixtures::{cluster, merge, node, node_json, pod, pod_json, pod_of, queue, requests};
 use crate::node::{UNRELIABLE, ZONE};
 use crate::plan::{PlanOptions, plan};
 use crate::pod::MOVE_TO;
+use crate::rebalance::Limits;
 
 /// The Deployment `web` with the Pods `p0`, `p1` and so on. A surge Pod is named `new`.
 struct Scene {
@@ -292,5 +294,34 @@ fn a_penalty_outweighs_all_scores_but_is_no_filter() {
             let options = PlanOptions { exhaustive, ..PlanOptions::default() };
             assert_eq!(&*plan(&state, &pods, &options).binds[0].node, expected);
         }
+    }
+}
+
+#[test]
+fn a_pod_that_scores_higher_elsewhere_moves_or_has_a_reason() {
+    use Obstacle::{Irreplaceable, LocalData, NoSurge, NotReady, OptedOut, Pinned};
+    let scratch = json!({"spec": {"volumes": [{"name": "v", "emptyDir": {}}]}});
+    for (name, change, expected) in [
+        ("p0", json!({}), [None; 3]),
+        ("p0", owned_by("StatefulSet", "db"), [Some(Irreplaceable), None, None]),
+        ("p0", ready("False"), [Some(NotReady), None, None]),
+        ("p0", scratch, [Some(LocalData), Some(LocalData), None]),
+        ("web", json!({"spec": {"strategy": {"type": "Recreate"}}}), [Some(NoSurge), None, None]),
+        ("web", json!({"metadata": {"annotations": {"barque.dev/rebalance": "false"}}}), [Some(OptedOut); 3]),
+        ("set", json!({"spec": {"template": {"spec": {"nodeName": "a1"}}}}), [Some(Pinned); 3]),
+    ] {
+        let mut scene = Scene::new(&["a1", "b1"], &["a1"]);
+        scene.set("a1", json!({"spec": {"unschedulable": true}}));
+        scene.set(name, change.clone());
+        let obstacles = [Strategy::Surge, Strategy::Evict, Strategy::EvictLosingData].map(|strategy| {
+            let Proposal { moves, skipped } =
+                Proposal::new(scene.objects.clone(), Arc::default(), Limits::default(), strategy).unwrap();
+            assert_eq!(moves.len() + skipped.len(), 1, "{change}");
+            assert!(moves.into_iter().all(|(_, surge)| surge.unwrap().is_some() == (strategy == Strategy::Surge)));
+            skipped.first().map(|(_, obstacle)| *obstacle)
+        });
+        assert_eq!(obstacles, expected, "{change}");
+        let released = propose(scene.objects, Arc::default(), Limits::default()).unwrap();
+        assert_eq!(released.len(), usize::from(expected[0].is_none()), "{change}");
     }
 }

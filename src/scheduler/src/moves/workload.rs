@@ -21,7 +21,7 @@ const REBALANCE: &str = "barque.dev/rebalance";
 pub const BUDGETS: &str = "poddisruptionbudgets.policy";
 
 /// Why a Pod stays where it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
     /// It is unique, tied to its node, in a gang, or has devices.
@@ -45,6 +45,12 @@ pub enum Obstacle {
     /// Even with one more Pod, a budget would allow no eviction.
     #[error("Cannot evict pod as it would violate the pod's disruption budget.")]
     Budget,
+    /// A Pod of its workload is not ready.
+    #[error("not all Pods of the workload are ready")]
+    NotReady,
+    /// Its replacement would bypass the scheduler.
+    #[error("the workload's template sets nodeName")]
+    Pinned,
 }
 
 /// A stored Pod.
@@ -208,12 +214,7 @@ impl<'a> Workload<'a> {
             return Ok(());
         }
         // A ReplicaSet keeps the annotations that its Deployment has lost.
-        let of_workload = deployment.as_ref().unwrap_or(&set).annotation(REBALANCE);
-        let of_pod = pod.metadata.annotations.as_ref().and_then(|all| all.get(REBALANCE)).map(String::as_str);
-        for value in of_workload.into_iter().chain(of_pod) {
-            refuse(value == "false", Obstacle::OptedOut)?;
-            refuse(value != "true", Obstacle::InvalidAnnotation)?;
-        }
+        check_opt_out(Some(deployment.as_deref().unwrap_or(&set)), &pod)?;
         refuse(deployment.as_deref().is_some_and(is_changing), Obstacle::Changing)
     }
 
@@ -247,7 +248,18 @@ impl<'a> Workload<'a> {
     }
 }
 
-fn is_local(volume: &Volume) -> bool {
+/// Fails unless the annotations of a Pod and its workload let it move.
+pub fn check_opt_out(workload: Option<&Object>, pod: &Pod) -> Result<(), Obstacle> {
+    let of_workload = workload.and_then(|it| it.annotation(REBALANCE));
+    let of_pod = pod.metadata.annotations.as_ref().and_then(|all| all.get(REBALANCE)).map(String::as_str);
+    match of_workload.into_iter().chain(of_pod).find(|value| *value != "true") {
+        None => Ok(()),
+        Some("false") => Err(Obstacle::OptedOut),
+        Some(_) => Err(Obstacle::InvalidAnnotation),
+    }
+}
+
+pub fn is_local(volume: &Volume) -> bool {
     volume.empty_dir.is_some()
         || volume.host_path.is_some()
         || volume.ephemeral.is_some()

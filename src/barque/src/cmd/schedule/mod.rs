@@ -15,11 +15,11 @@ use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::typed;
 use barque_config::ConfigError;
 use barque_process::files::{self, FileError};
-use barque_process::outln;
+use barque_process::{errln, outln};
 use barque_runtime::ObjectName;
 use barque_scheduler::explain::{Explanation, explain};
 use barque_scheduler::load::{LoadError, PATHS, load, objects};
-use barque_scheduler::moves::propose;
+use barque_scheduler::moves::{Obstacle, Proposal, Strategy};
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
 use barque_scheduler::rebalance::{Limits, Move};
@@ -90,6 +90,12 @@ pub enum ScheduleAction {
         /// Minimum score improvement, in percent.
         #[arg(long, default_value_t = Limits::default().gain_percent)]
         gain: f64,
+        /// Evict each Pod before its replacement starts. Also moves Pods of StatefulSets, Jobs and Recreate Deployments.
+        #[arg(long)]
+        evict: bool,
+        /// Also evict Pods with local data, such as emptyDir or hostPath. Their replacements start without it.
+        #[arg(long, requires = "evict")]
+        lose_local_data: bool,
     },
 }
 
@@ -173,25 +179,53 @@ pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
             let state = load(read_objects(&snapshot)?, profiles)?;
             show(args.output, &replay(state, anew), text::replayed)
         }
-        ScheduleAction::Rebalance { dry_run, moves, gain } => {
-            let remote = Remote::open(&args.remote)?;
-            let mut all = fetch(&remote, &PATHS).await?;
-            all.extend(fetch(&remote, &["/apis/apps/v1/deployments"]).await?);
-            let mut done = Vec::new();
-            for (proposed, surge) in propose(all, profiles, Limits { moves, gain_percent: gain, ..Limits::default() })?
-            {
-                let result = match surge {
-                    Err(obstacle) => obstacle.to_string(),
-                    Ok(_) if dry_run => "would be evicted".to_owned(),
-                    Ok(surge) => moving::run(&remote, &proposed, surge)
-                        .await
-                        .map_or_else(|error| error.to_string(), str::to_owned),
-                };
-                done.push(Done { proposed, result });
-            }
+        ScheduleAction::Rebalance { dry_run, moves, gain, evict, lose_local_data } => {
+            let strategy = match (evict, lose_local_data) {
+                (false, _) => Strategy::Surge,
+                (true, false) => Strategy::Evict,
+                (true, true) => Strategy::EvictLosingData,
+            };
+            let limits = Limits { moves, gain_percent: gain, ..Limits::default() };
+            let done = rebalance(&Remote::open(&args.remote)?, profiles, limits, strategy, dry_run).await?;
             show(args.output, &done, |done| text::moves(done))
         }
     }
+}
+
+async fn rebalance(
+    remote: &Remote,
+    profiles: Arc<Profiles>,
+    limits: Limits,
+    mut strategy: Strategy,
+    dry_run: bool,
+) -> Result<Vec<Done>, ScheduleError> {
+    let mut all = fetch(remote, &PATHS).await?;
+    match fetch(remote, &["/apis/apps/v1/deployments"]).await {
+        Err(ScheduleError::Remote(RemoteError::Refused { code: 403, .. })) => {
+            if strategy == Strategy::Surge {
+                errln!("warning: you may not list Deployments, so --evict applies");
+                strategy = Strategy::Evict;
+            }
+        }
+        deployments => all.extend(deployments?),
+    }
+    let proposal = Proposal::new(all, profiles, limits, strategy)?;
+    let mut done = Vec::new();
+    for (proposed, surge) in proposal.moves {
+        let obstacle = surge.as_ref().err().copied();
+        let result = match surge {
+            Err(obstacle) => obstacle.to_string(),
+            Ok(_) if dry_run => "would be evicted".to_owned(),
+            Ok(surge) => {
+                moving::run(remote, &proposed, surge).await.map_or_else(|error| error.to_string(), str::to_owned)
+            }
+        };
+        done.push(Done { proposed, result, obstacle });
+    }
+    for (proposed, obstacle) in proposal.skipped {
+        done.push(Done { proposed, result: text::skipped(obstacle), obstacle: Some(obstacle) });
+    }
+    Ok(done)
 }
 
 fn print(text: &str) -> Result<(), ScheduleError> {
@@ -364,6 +398,9 @@ pub struct Done {
     pub proposed: Move,
     /// What came of it.
     pub result: String,
+    /// Why it was not attempted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
 }
 
 #[cfg(test)]

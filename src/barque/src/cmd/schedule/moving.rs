@@ -1,23 +1,30 @@
-//! One move of `barque schedule rebalance`. The command creates the surge Pod, and the leader does the rest.
+//! One move of `barque schedule rebalance`. The command evicts the Pod, or creates a surge Pod and leaves the rest
+//! to the leader.
 
 use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::Object;
+use barque_process::errln;
 use barque_scheduler::moves::{REPLACES, TIMEOUT};
 use barque_scheduler::rebalance::Move;
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 const POLL: Duration = Duration::from_millis(250);
 /// The leader's own timeout comes first.
 const MARGIN: Duration = Duration::from_mins(1);
 
-/// Begins a move, waits for its end, and says what became of the old Pod.
-pub async fn run(remote: &Remote, proposed: &Move, surge: Object) -> Result<&'static str, RemoteError> {
+/// Begins a move, waits for its end, and says what became of the old Pod. Without a surge Pod, it only evicts.
+pub async fn run(remote: &Remote, proposed: &Move, surge: Option<Object>) -> Result<&'static str, RemoteError> {
+    let Some(surge) = surge else { return evict(remote, proposed).await };
     let pods = format!("/api/v1/namespaces/{}/pods", proposed.namespace);
     let old = format!("{pods}/{}", proposed.pod);
+    if is_denied_pods(remote, &proposed.namespace).await {
+        errln!("warning: you may not create Pods in {}, so --evict applies to {}", proposed.namespace, proposed.pod);
+        return evict(remote, proposed).await;
+    }
     if metadata(remote, &old).await?.is_none() {
         return Ok("already gone");
     }
@@ -38,6 +45,25 @@ pub async fn run(remote: &Remote, proposed: &Move, surge: Object) -> Result<&'st
     }
     remote.json(Method::DELETE, &new, None).await?;
     Ok("kept: the move timed out; check that the controller pod-moves runs")
+}
+
+async fn evict(remote: &Remote, proposed: &Move) -> Result<&'static str, RemoteError> {
+    let (namespace, pod) = (&proposed.namespace, &proposed.pod);
+    let body =
+        json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod, "namespace": namespace}});
+    remote.json(Method::POST, &format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction"), Some(&body)).await?;
+    Ok("evicted")
+}
+
+/// Whether the user is known to lack the right to create Pods. A 403 would not tell: a full quota causes one too.
+async fn is_denied_pods(remote: &Remote, namespace: &str) -> bool {
+    let review = json!({
+        "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+        "spec": {"resourceAttributes": {"verb": "create", "resource": "pods", "namespace": namespace}},
+    });
+    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    let response = remote.json(Method::POST, path, Some(&review)).await;
+    response.is_ok_and(|it| it["status"]["allowed"] == false && it["status"]["evaluationError"].is_null())
 }
 
 /// `None` if the Pod is gone or terminating.

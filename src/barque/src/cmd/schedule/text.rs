@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use barque_scheduler::explain::{Explanation, Outcome};
+use barque_scheduler::moves::Obstacle;
 
 use super::{Done, Placement, Replayed};
 
@@ -77,9 +78,21 @@ pub fn moves(moves: &[Done]) -> String {
         return "no Pod would score significantly higher on another node\n".to_owned();
     }
     let mut rows = vec![["POD", "FROM", "TO", "WHY", "RESULT"].map(ToOwned::to_owned).to_vec()];
-    for Done { proposed, result } in moves {
+    for Done { proposed, result, .. } in moves {
         let pod = format!("{}/{}", proposed.namespace, proposed.pod);
         rows.push(vec![pod, proposed.from.clone(), proposed.to.clone(), proposed.reason.clone(), result.clone()]);
     }
     table(&rows)
+}
+
+/// Why a Pod stays, and how to move it.
+pub fn skipped(obstacle: Obstacle) -> String {
+    let remedy = match obstacle {
+        Obstacle::LocalData => "use --evict --lose-local-data",
+        Obstacle::OptedOut | Obstacle::InvalidAnnotation => "set the annotation barque.dev/rebalance to \"true\"",
+        Obstacle::Pinned => "remove that field",
+        Obstacle::Changing | Obstacle::NotReady => "try again later, or use --evict",
+        _ => "use --evict",
+    };
+    format!("kept: {obstacle}; {remedy}")
 }
