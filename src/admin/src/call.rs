@@ -6,10 +6,6 @@ use serde_json::{Value, json};
 
 use crate::transport::TransportError;
 
-/// How released masters refuse a field or a parameter that they do not know. Their `Status` has
-/// nothing else that tells this from any other 400.
-const UNKNOWN_INPUT: [&str; 2] = ["the body is not valid: unknown field", "unknown query parameter"];
-
 /// How long a request is tried.
 #[derive(Debug, Clone, Copy)]
 pub struct Options<'a> {
@@ -83,7 +79,7 @@ impl CallError {
         let is_too_old = match code {
             // The router of every release sends empty details. A handler sends none, or some.
             404 => status["details"] == json!({}),
-            400 => UNKNOWN_INPUT.iter().any(|start| message.starts_with(*start)),
+            400 => barque_api::legacy::is_unknown_input(&message),
             _ => false,
         };
         if is_declared && is_too_old {

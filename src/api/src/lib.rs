@@ -15,6 +15,7 @@ pub mod fencing;
 pub mod hooks;
 pub mod iscsi;
 pub mod kinds;
+pub mod legacy;
 pub mod machine;
 pub mod managed;
 pub mod manifest;
@@ -33,6 +34,7 @@ pub mod resource;
 pub mod selector;
 pub mod service_addresses;
 pub mod storable;
+pub mod stuck;
 pub mod sysctls;
 pub mod table;
 #[cfg(test)]

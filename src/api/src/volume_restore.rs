@@ -44,6 +44,23 @@ pub enum Phase {
     Filling,
 }
 
+/// Why a restore does not advance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The node's disk is too small.
+    NoRoom,
+    /// The repository is missing, or has nothing of the claim.
+    NoBackup,
+    /// No machine has taken the lost node's place.
+    NoMachine,
+    /// The data was in no backup, and nobody has accepted its loss.
+    Unsaved,
+    /// Anything else, including the causes of later versions.
+    #[serde(other)]
+    Other,
+}
+
 /// A restore that has not finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -64,6 +81,9 @@ pub struct Restore {
     /// Why the last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Of `error`. Members up to 0.4.0 report none, and drop it when they write the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cause: Option<Cause>,
 }
 
 /// The name of a claim's repository. A namespace that is created again under its name gets other repositories.
@@ -75,7 +95,7 @@ pub fn repository(namespace: &Object, claim: &str) -> String {
 impl Restore {
     /// Of the repository's newest backup.
     pub fn new(id: String, phase: Phase, repository: String) -> Self {
-        Self { id, phase, repository, backup: None, of_claim: None, error: None }
+        Self { id, phase, repository, backup: None, of_claim: None, error: None, cause: None }
     }
 
     /// The restore of a volume, if it has a valid one.
@@ -91,7 +111,18 @@ impl Restore {
 
     /// The same restore in another phase.
     pub fn at(&self, phase: Phase) -> Self {
-        Self { phase, error: None, ..self.clone() }
+        Self { phase, error: None, cause: None, ..self.clone() }
+    }
+
+    /// The same restore with an error. Only an older member's error has no cause.
+    pub fn with_error(self, cause: Option<Cause>, error: String) -> Self {
+        Self { error: Some(error), cause, ..self }
+    }
+
+    /// The cause of its error, if it has an error.
+    pub fn cause(&self) -> Option<Cause> {
+        let error = self.error.as_ref()?;
+        Some(self.cause.unwrap_or_else(|| crate::legacy::restore_cause(error)))
     }
 
     /// The volume with this restore recorded. If that is `Unplaced`, the volume is on no node.
@@ -155,6 +186,21 @@ pub fn is_relocation(new: &Object, old: &Object) -> bool {
 mod tests {
     use super::*;
     use crate::testing::object;
+
+    #[test]
+    fn the_text_of_an_error_counts_only_without_a_cause() {
+        let full = "there is no room for the copy: the disk ran short";
+        for (cause, error, expected) in [
+            (None, full, Cause::NoRoom),
+            (Some("NoRoom"), "reworded", Cause::NoRoom),
+            (Some("Other"), full, Cause::Other),
+            (Some("OfALaterVersion"), full, Cause::Other),
+        ] {
+            let stored = json!({"id": "1", "phase": "Filling", "repository": "r", "error": error, "cause": cause});
+            let restore: Restore = serde_json::from_value(stored).unwrap();
+            assert_eq!((restore.cause(), restore.at(Phase::Unplaced).cause()), (Some(expected), None));
+        }
+    }
 
     #[test]
     fn only_an_unplaced_volume_changes_its_place() {

@@ -117,9 +117,6 @@ pub fn node_name(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-/// How agents and kubelets begin the message of a Pod that they did not admit.
-pub const REJECTED: &str = "Pod was rejected";
-
 /// Whether its containers have all ended for good.
 pub fn is_terminal(pod: &impl PodView) -> bool {
     matches!(pod.phase(), "Succeeded" | "Failed")

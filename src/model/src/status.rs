@@ -305,6 +305,19 @@ impl StatusError {
         self
     }
 
+    /// The same error, with a cause by which programs recognize it.
+    #[must_use]
+    pub fn with_cause(mut self, reason: &str, message: &str) -> Self {
+        self.causes.push(Cause { reason: reason.to_owned(), message: message.to_owned(), field: String::new() });
+        self
+    }
+
+    /// Whether one of its causes has this reason.
+    #[must_use]
+    pub fn has_cause(&self, reason: &str) -> bool {
+        self.causes.iter().any(|cause| cause.reason == reason)
+    }
+
     /// 404 for a named object: `pods "x" not found`.
     #[must_use]
     pub fn not_found(group: &str, plural: &str, name: &str) -> Self {

@@ -105,7 +105,7 @@ pub trait Client: Send + Sync + 'static {
     ///
     /// # Errors
     /// A Status as any client would get; a term that is over answers
-    /// Conflict with [`STALE_TERM`] in its message.
+    /// Conflict with the cause [`STALE_TERM_CAUSE`], and [`STALE_TERM`] in its message.
     async fn write(&self, term: Term, source: EventSource, write: Write) -> Result<Arc<Record>, StatusError>;
 
     /// Executes independent writes, committed together where possible.
@@ -129,3 +129,10 @@ pub trait Client: Send + Sync + 'static {
 
 /// Text in the message of the error that answers a write of an old term.
 pub const STALE_TERM: &str = "decided under a term that is over";
+/// The reason of that error's cause.
+pub const STALE_TERM_CAUSE: &str = "StaleTerm";
+
+/// Whether a [`Client`] refused a write because its term is over. One written for 0.4.0 may give no cause.
+pub fn is_stale_term(error: &StatusError) -> bool {
+    error.has_cause(STALE_TERM_CAUSE) || (error.causes.is_empty() && barque_api::legacy::is_stale_term(&error.message))
+}

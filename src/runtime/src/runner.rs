@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use crate::client::{Client, EventSource, STALE_TERM, Write, WriteKind};
+use crate::client::{Client, EventSource, Write, WriteKind, is_stale_term};
 use crate::controller::{Controller, EventNote, Picture, Reconcile, ReconcileContext};
 use crate::duty::{DutyContext, is_undecided};
 pub use crate::events::record_event;
@@ -160,7 +160,7 @@ async fn work(controller: Arc<dyn Controller>, context: DutyContext, notes: mpsc
                         }
                     }
                     Ok((key, Err(error))) => {
-                        if error.message.contains(STALE_TERM) {
+                        if is_stale_term(&error) {
                             debug!(controller = controller.name(), %key, "a write from a stale term was rejected");
                         } else if matches!(error.reason, Reason::Conflict | Reason::AlreadyExists) {
                             debug!(controller = controller.name(), %key, %error, "conflict, will retry");
@@ -346,7 +346,7 @@ pub async fn carry_out(
                 match result {
                     Ok(_) => told.extend(notes),
                     Err(error) if delete && error.reason == Reason::NotFound => {}
-                    Err(error) if batch.best_effort && !error.message.contains(STALE_TERM) => {
+                    Err(error) if batch.best_effort && !is_stale_term(&error) => {
                         debug!(source = source.0, %error, "a write failed; continuing with the rest of the batch");
                         tolerated = tolerated.or(Some(error));
                     }
@@ -358,7 +358,7 @@ pub async fn carry_out(
         }
         let ends = failure.is_some();
         if let Some(error) = failure.or(tolerated) {
-            if let Some(on_failure) = batch.on_failure.filter(|_| !error.message.contains(STALE_TERM)) {
+            if let Some(on_failure) = batch.on_failure.filter(|_| !is_stale_term(&error)) {
                 let aftermath = on_failure(&error);
                 for write in aftermath.writes {
                     if let Err(second) = client.write(term, source, write).await {

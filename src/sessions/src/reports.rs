@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use barque_api::node_volumes::{self, to_be_emptied};
 use barque_api::{Object, Reason, StatusError};
 use barque_proto::v1::{AgentEvent, ObjectRef, PodStatusUpdate, StatusBatch, StatusReceipt, StatusRefusal};
+use barque_runtime::client::is_stale_term;
 use barque_runtime::events::record_events;
 use barque_runtime::{
     DeleteOptions, EventNote, EventSource, EventType, ObjectName, Outline, Record, Snapshot, Write, WriteKind,
@@ -121,7 +122,7 @@ async fn attempt(
                 count(&metrics.statuses_written);
                 finished(&update, &record, gone_for_good);
             }
-            Err(error) if matches!(error.reason, Reason::Conflict | Reason::NotFound) && !is_stale(&error) => {
+            Err(error) if matches!(error.reason, Reason::Conflict | Reason::NotFound) && !is_stale_term(&error) => {
                 again.insert(uid, update);
             }
             Err(error) => {
@@ -137,10 +138,6 @@ async fn attempt(
 fn stored_status(record: &Record) -> Map<String, Value> {
     let status = barque_api::json::member(record.bytes(), "status");
     status.and_then(|status| serde_json::from_slice(status).ok()).unwrap_or_default()
-}
-
-fn is_stale(error: &StatusError) -> bool {
-    error.message.contains(barque_runtime::client::STALE_TERM)
 }
 
 /// The Pod of this name and uid, if it is this node's.
@@ -200,7 +197,7 @@ async fn remove(
         match result {
             Ok(_) => count(&metrics.pods_removed),
             Err(error)
-                if error.reason == Reason::NotFound || (error.reason == Reason::Conflict && !is_stale(&error)) =>
+                if error.reason == Reason::NotFound || (error.reason == Reason::Conflict && !is_stale_term(&error)) =>
             {
                 debug!(pod = %record.key().object, %error, "the object was already deleted");
             }
@@ -377,7 +374,7 @@ pub async fn refresh_node(
             Ok(_) => {}
             Err(error)
                 if matches!(error.reason, Reason::Conflict | Reason::AlreadyExists | Reason::NotFound)
-                    && !is_stale(&error) =>
+                    && !is_stale_term(&error) =>
             {
                 last = Some(error);
             }
@@ -416,7 +413,7 @@ pub async fn take_node_status(
         };
         match active.context.client.write(active.term(), SOURCE, write).await {
             Ok(_) => return Ok(()),
-            Err(error) if error.reason == Reason::Conflict && !is_stale(&error) => {}
+            Err(error) if error.reason == Reason::Conflict && !is_stale_term(&error) => {}
             Err(error) => return Err(error),
         }
     }

@@ -147,7 +147,7 @@ async fn converse(
     };
     match timeout(inner.options.node_timeout, refresh_node(&active, &peer, &agent, &inner.metrics)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) if error.message.contains(barque_runtime::client::STALE_TERM) => return End::Redirect,
+        Ok(Err(error)) if barque_runtime::client::is_stale_term(&error) => return End::Redirect,
         Ok(Err(error)) => return End::Refused("NodeRejected", error.to_string()),
         Err(_) => return End::Refused("Timeout", "timed out writing the Node object".to_owned()),
     }

@@ -3,15 +3,14 @@
 use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::volume_backups::{age, size};
 use barque_api::node_volumes;
-use barque_api::volume_restore::{Phase, Restore};
+use barque_api::volume_restore::{Cause, Phase, Restore};
 use barque_config::VolumeBackupsConfig;
 use barque_store::Snapshot;
 
 use crate::claims::{self, Claim};
 use crate::lineage::Entry;
-use crate::placement::{UNSAVED, WAIT_MINUTES, WAITING};
+use crate::placement::WAIT_MINUTES;
 use crate::record::message;
-use crate::restores::NO_ROOM;
 use crate::{loads, schedule, uncovered};
 
 /// A backup is old after so many periods, and this many seconds more, which it may take itself.
@@ -28,22 +27,22 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
     let (name, namespace) = (claim.name(), claim.namespace());
     let node = claim.volume.as_ref().and_then(|volume| node_volumes::node(volume)).unwrap_or_default();
     let cancel = format!("`barque volume restore {name} -n {namespace} --cancel`");
-    let (state, remedy) = match (restore.phase, &restore.error) {
+    let (state, remedy) = match (restore.phase, restore.cause()) {
         (Phase::Failed, _) => {
             ("has failed, and its data is unchanged".to_owned(), format!("restore it again, or run {cancel}"))
         }
-        (Phase::Awaiting, Some(why)) if why.starts_with(WAITING) => (
+        (Phase::Awaiting, Some(Cause::NoMachine)) => (
             "has not begun".to_owned(),
             format!(
                 "join that machine. If none joins for {WAIT_MINUTES} minutes, the volume goes to a present node; \
                  `barque volume abandon --node {node} --restore` does that now"
             ),
         ),
-        (Phase::Awaiting, Some(why)) if why == UNSAVED => (
+        (Phase::Awaiting, Some(Cause::Unsaved)) => (
             "has not begun".to_owned(),
             format!("to start its Pods without that data, run {}", command(claim, "accept", "")),
         ),
-        (Phase::Filling, Some(why)) if why.contains(NO_ROOM) => (
+        (Phase::Filling, Some(Cause::NoRoom)) => (
             "fails, and its Pods wait".to_owned(),
             format!("make room on {node}, or run `kubectl cordon {node}` to restore it on another node"),
         ),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use barque_api::k8s_openapi::api::core::v1::{Node, PodSpec, Taint};
 use barque_api::node_volumes;
 use barque_api::tolerations::tolerates;
-use barque_api::volume_restore::Phase;
+use barque_api::volume_restore::{Cause, Phase};
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::NodeTerm;
 
@@ -29,7 +29,7 @@ pub struct Machine {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    Wait(String),
+    Wait(Cause, String),
     Node(String),
     /// The volume goes where its Pod is scheduled.
     Scheduler,
@@ -104,18 +104,21 @@ pub fn decide(
         for (claim, placement) in members.iter().filter(|(claim, _)| is_free(claim)) {
             let roomiest = room.iter().max_by_key(|(_, room)| **room).map(|(name, _)| *name);
             let decision = match successor.or(roomiest.filter(|_| is_complete && placement.pods.is_empty())) {
-                _ if placement.needs_consent => Decision::Wait(UNSAVED.to_owned()),
+                _ if placement.needs_consent => Decision::Wait(Cause::Unsaved, UNSAVED.to_owned()),
                 Some(node) => {
                     room.entry(node).and_modify(|room| *room = room.saturating_sub(placement.bytes));
                     Decision::Node(node.to_owned())
                 }
                 None if is_complete => Decision::Scheduler,
-                None => Decision::Wait(format!(
-                    "{WAITING} of {from}, with {} free; {} of {} nodes are there",
-                    barque_admin::volume_backups::size(bytes),
-                    machines.len(),
-                    first.nodes
-                )),
+                None => Decision::Wait(
+                    Cause::NoMachine,
+                    format!(
+                        "{WAITING} of {from}, with {} free; {} of {} nodes are there",
+                        barque_admin::volume_backups::size(bytes),
+                        machines.len(),
+                        first.nodes
+                    ),
+                ),
             };
             decisions.insert(claim.repository.clone(), decision);
         }
@@ -123,7 +126,7 @@ pub fn decide(
     decisions
 }
 
-/// How the reason of a [`Decision::Wait`] begins.
-pub const WAITING: &str = "it waits for a machine to take the place";
+/// How the reason of a [`Decision::Wait`] begins. Masters of 0.4.0 match it.
+const WAITING: &str = "it waits for a machine to take the place";
 /// Or the whole of it.
-pub const UNSAVED: &str = "its data, or the bind mount that it stands for, was in no backup";
+const UNSAVED: &str = "its data, or the bind mount that it stands for, was in no backup";

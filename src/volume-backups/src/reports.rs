@@ -13,9 +13,6 @@ use crate::record::{MAX_BACKUPS, message};
 use crate::state::Load;
 use crate::{loads, restores};
 
-/// How an agent of 0.3.0 says that a restored dump is still in the volume.
-const UNLOADED: &str = "may not have been loaded";
-
 /// A node's words are shown in terminals.
 fn cleaned(listed: &barque_proto::v1::VolumeBackup) -> VolumeBackup {
     let short = |text: &str| text.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(40).collect();
@@ -105,7 +102,7 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
     let others: Vec<Listed> = others.iter().map(listed).collect();
     state.lineage.add_unknown(location.epoch, &others);
 
-    let has_file = report.has_restored_file || task.message.contains(UNLOADED);
+    let has_file = report.has_restored_file || barque_api::legacy::has_restored_file(&task.message);
     let entry = Entry {
         backup: cleaned(new),
         location,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::node_volumes::{self, DIRECTORY};
-use barque_api::volume_restore::{Phase, RESTORE, Restore};
+use barque_api::volume_restore::{Cause, Phase, RESTORE, Restore};
+use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupTaskState, Presence};
 use barque_store::Snapshot;
@@ -16,11 +17,6 @@ use crate::loads;
 use crate::placement::Decision;
 use crate::record::message;
 use crate::state::Prepared;
-
-/// How an agent says that the repository is missing, or has nothing of the claim.
-const NO_BACKUP: &str = "the bucket has no backup of this claim";
-/// And that its disk is too small.
-pub const NO_ROOM: &str = "there is no room for the copy";
 
 /// The volume with another state of its restore, or with none.
 pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
@@ -42,11 +38,12 @@ pub fn is_node_gone(snapshot: &Snapshot, volume: &Object, presence: Option<Prese
 
 /// Why such a volume must not get its backup yet. It may have moved after the cluster's backup was taken.
 /// `others` are the other nodes, each with what it has of the volume, if that is known.
-pub fn against_refilling(others: &[(String, Option<Presence>)]) -> Option<String> {
+pub fn against_refilling(others: &[(String, Option<Presence>)]) -> Option<Decision> {
     let with = |wanted: Option<Presence>| others.iter().find(|(_, presence)| *presence == wanted).map(|(node, _)| node);
     let copy =
         with(Some(Presence::Used)).map(|node| format!("node {node} has a copy, which may be newer than the backup"));
     copy.or_else(|| with(None).map(|node| format!("node {node} has not said whether it has a newer copy")))
+        .map(|why| Decision::Wait(Cause::Other, why))
 }
 
 fn is_cordoned(snapshot: &Snapshot, node: &str) -> bool {
@@ -95,16 +92,15 @@ pub fn advanced(
         Phase::Awaiting if is_node_gone(snapshot, volume, presence) => match decision {
             Decision::Node(name) => placed(&name),
             Decision::Scheduler => Some(restore.at(Phase::Unplaced).applied_to(volume)),
-            Decision::Wait(why) => {
-                let mut next = restore.clone();
-                next.error = Some(why);
+            Decision::Wait(cause, why) => {
+                let next = restore.clone().with_error(Some(cause), why);
                 (next != restore).then(|| next.applied_to(volume))
             }
         },
         // If the directory is lost, its disk may only be unmounted.
         Phase::Awaiting => presence.filter(|it| *it != Presence::Lost).map(|_| with(volume, None)),
         Phase::Unplaced => candidates(snapshot, claims, claim).iter().find_map(placed),
-        Phase::Filling if restore.error.as_ref().is_some_and(|why| why.contains(NO_ROOM)) => {
+        Phase::Filling if restore.cause() == Some(Cause::NoRoom) => {
             is_cordoned(snapshot, node_volumes::node(volume)?).then(|| restore.at(Phase::Unplaced).applied_to(volume))
         }
         _ => None,
@@ -194,21 +190,25 @@ pub fn prepare(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Option<P
 }
 
 /// What follows from a node's report, or from the reason why there is none. `None` is the end.
-pub fn after(restore: &Restore, report: Result<&BackupTaskState, &str>) -> Option<Restore> {
+pub fn after(restore: &Restore, report: Result<&BackupTaskState, &str>, failure: Failure) -> Option<Restore> {
     let (phase, error) = match (restore.phase, report.map(|state| (state.phase(), state.message.as_str()))) {
         (_, Ok((Reported::Done, _))) => return None,
-        (Phase::Copying, Ok((Reported::Copied, _))) => (Phase::Switching, None),
+        (Phase::Copying, Ok((Reported::Copied, _))) => return Some(restore.at(Phase::Switching)),
         // It is not tried again: nobody expects the data to go back hours later.
         (Phase::Copying | Phase::Switching, Ok((Reported::Failed, why))) | (Phase::Copying, Err(why)) => {
-            (Phase::Failed, Some(why))
+            (Phase::Failed, why)
         }
         // The last failure stays in sight during the next attempt.
         (_, Ok((_, ""))) => return Some(restore.clone()),
-        (phase, Ok((_, why)) | Err(why)) => (phase, Some(why)),
+        (phase, Ok((_, why)) | Err(why)) => (phase, why),
     };
-    let mut next = restore.at(phase);
-    next.error = error.map(message);
-    Some(next)
+    let cause = match failure {
+        Failure::Unspecified => None,
+        Failure::NoRoom => Some(Cause::NoRoom),
+        Failure::NoBackup => Some(Cause::NoBackup),
+        _ => Some(Cause::Other),
+    };
+    Some(restore.at(phase).with_error(cause, message(error)))
 }
 
 /// For a backup that the cluster does not know: the repository and the id, which is empty for the newest. With
@@ -231,12 +231,12 @@ pub fn checked(snapshot: &Snapshot, claim: &Claim, before: Phase, mut next: Rest
     if (before, next.phase) == (Phase::Copying, Phase::Switching)
         && let Some(why) = against_stopping(snapshot, claim)
     {
-        (next.phase, next.error) = (Phase::Failed, Some(why));
+        next = next.at(Phase::Failed).with_error(Some(Cause::Other), why);
     }
     let has_fallback = next.backup.is_some() || next.repository != claim.repository;
-    let has_none = next.error.as_ref().is_some_and(|why| why.ends_with(NO_BACKUP));
+    let has_none = next.cause() == Some(Cause::NoBackup);
     if has_fallback && has_none && next.of_claim.take().is_some() {
-        next.error = None;
+        next = next.at(next.phase);
     }
     next
 }

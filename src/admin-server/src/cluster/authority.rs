@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use barque_admin::authority::{AuthorityStep, OLD_KUBECONFIG};
+use barque_admin::authority::{AuthorityStep, OLD_KUBECONFIG, OLD_KUBECONFIG_CAUSE};
 use barque_admin::messages::CancelledCa;
 use barque_admin::messages::{CaCommand as Order, CaState as Held, Kubeconfig, OwnCas, Rotation};
 use barque_admin::operations::Kind;
@@ -262,7 +262,7 @@ impl ClusterPaths {
         let text = format!(
             "{OLD_KUBECONFIG}: make a new one first (barque certs kubeconfig, on a master), and replace those of other users"
         );
-        if fits { Ok(()) } else { Err(refused(text)) }
+        if fits { Ok(()) } else { Err(refused(text).with_cause(OLD_KUBECONFIG_CAUSE, OLD_KUBECONFIG)) }
     }
 
     /// Lets all masters take a step; gives the names of those that are not ready.

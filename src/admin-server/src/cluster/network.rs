@@ -29,12 +29,36 @@ const ENCRYPTION_MANUAL: &str = "see docs/operate/wireguard.md";
 /// Faulty nodes that get a line each.
 const MAX_NODE_LINES: usize = 10;
 
+/// A line of [`NetworkStatus::problems`], and what it is about.
+#[derive(Debug)]
+pub struct Fault {
+    pub kind: FaultKind,
+    pub line: String,
+}
+
+#[derive(Debug)]
+pub enum FaultKind {
+    /// This node reports it in `NetworkUnavailable`.
+    Node(String),
+    /// Nodes are switching to encryption.
+    Switching,
+    /// Nodes do not encrypt, against the setting.
+    Unencrypted,
+    Other,
+}
+
+impl FaultKind {
+    pub fn shown_as(self, line: String) -> Fault {
+        Fault { kind: self, line }
+    }
+}
+
 impl ClusterPaths {
     pub(super) async fn network(&self, _: &User, _: GetNetwork) -> Result<NetworkStatus, StatusError> {
-        self.inspect_network().await
+        Ok(self.inspect_network().await?.0)
     }
 
-    pub(super) async fn inspect_network(&self) -> Result<NetworkStatus, StatusError> {
+    pub(super) async fn inspect_network(&self) -> Result<(NetworkStatus, Vec<Fault>), StatusError> {
         let (snapshot, config) = (self.store.view().snapshot(), self.config.pod_networks.clone());
         let encrypts = self.config.wireguard.is_enabled();
         let status = tokio::task::spawn_blocking(move || inspect(&snapshot, &config, encrypts)).await;
@@ -85,7 +109,7 @@ impl Node {
         }
     }
 
-    fn fault(&self, name: &str) -> Option<String> {
+    fn fault(&self, name: &str) -> Option<Fault> {
         let (reason, message) = (self.condition.text("reason"), self.condition.text("message"));
         let effect = match (self.condition.text("status"), reason) {
             ("True", _) => "has no working network and gets no Pods",
@@ -94,7 +118,8 @@ impl Node {
             _ => return None,
         };
         // Nodes write this text, and it ends up on a terminal.
-        Some(format!("node {name} {effect} ({reason}): {message}; {MANUAL}").replace(char::is_control, " "))
+        let line = format!("node {name} {effect} ({reason}): {message}; {MANUAL}").replace(char::is_control, " ");
+        Some(FaultKind::Node(name.to_owned()).shown_as(line))
     }
 
     /// Whether its Pods are on Docker's network or Barque's.
@@ -122,7 +147,7 @@ fn placement(pod: &Record) -> Option<(String, Vec<IpAddr>)> {
     (!addresses.is_empty()).then(|| (field(spec, "nodeName"), addresses))
 }
 
-fn inspect(snapshot: &Snapshot, config: &PodNetworksConfig, encrypts: bool) -> NetworkStatus {
+fn inspect(snapshot: &Snapshot, config: &PodNetworksConfig, encrypts: bool) -> (NetworkStatus, Vec<Fault>) {
     let list = |resource: &str| -> Vec<&Record> { snapshot.list(resource, None).map(|record| &**record).collect() };
     diagnose(&list("nodes"), &list("pods"), &list(POLICIES), config, encrypts)
 }
@@ -133,7 +158,7 @@ fn diagnose(
     policies: &[&Record],
     config: &PodNetworksConfig,
     encrypts: bool,
-) -> NetworkStatus {
+) -> (NetworkStatus, Vec<Fault>) {
     let nodes: BTreeMap<&str, Node> = nodes.iter().map(|node| (&*node.key().object.name, Node::read(node))).collect();
     let mut holders: BTreeMap<IpAddr, Vec<&Record>> = BTreeMap::new();
     let mut unmigrated_pods = BTreeMap::new();
@@ -163,36 +188,40 @@ fn diagnose(
     } else {
         "set podNetworks.backend and move the nodes to the Pod network"
     };
-    let mut problems = node_faults(&nodes);
-    problems.extend(wireguard_faults(&nodes, encrypts));
+    let mut faults = node_faults(&nodes);
+    faults.extend(wireguard_faults(&nodes, encrypts));
     holders.retain(|_, pods| pods.len() > 1);
     if !holders.is_empty() {
         let shared =
             holders.iter().map(|(ip, pods)| format!("{ip} ({})", abridged(pods.iter().copied().map(qualified))));
-        problems.push(format!("duplicate Pod addresses: {}; {remedy}; {MANUAL}", abridged(shared)));
+        let line = format!("duplicate Pod addresses: {}; {remedy}; {MANUAL}", abridged(shared));
+        faults.push(FaultKind::Other.shown_as(line));
     }
     let unenforced = selecting(policies, &bridged);
     if !unenforced.is_empty() {
-        problems.push(format!(
+        faults.push(FaultKind::Other.shown_as(format!(
             "NetworkPolicies select Pods on Docker's bridge, where they are not enforced: {}; {remedy}; {MANUAL}",
             abridged(unenforced)
-        ));
+        )));
     }
-    NetworkStatus { backend: config.backend, cluster_cidrs: config.cluster_cidrs.clone(), unmigrated_pods, problems }
+    let problems = faults.iter().map(|fault| fault.line.clone()).collect();
+    let (backend, cluster_cidrs) = (config.backend, config.cluster_cidrs.clone());
+    (NetworkStatus { backend, cluster_cidrs, unmigrated_pods, problems }, faults)
 }
 
-fn node_faults(nodes: &BTreeMap<&str, Node>) -> Vec<String> {
+fn node_faults(nodes: &BTreeMap<&str, Node>) -> Vec<Fault> {
     let mut faults = nodes.iter().filter_map(|(name, node)| node.fault(name));
-    let mut lines: Vec<String> = faults.by_ref().take(MAX_NODE_LINES).collect();
+    let mut lines: Vec<Fault> = faults.by_ref().take(MAX_NODE_LINES).collect();
     let rest = faults.count();
     if rest > 0 {
-        lines.push(format!("{rest} more nodes report a fault in their NetworkUnavailable condition; {MANUAL}"));
+        let line = format!("{rest} more nodes report a fault in their NetworkUnavailable condition; {MANUAL}");
+        lines.push(FaultKind::Other.shown_as(line));
     }
     lines
 }
 
 /// Nodes whose Pod traffic is in clear text against the setting, and dial-out nodes that are cut off.
-fn wireguard_faults(nodes: &BTreeMap<&str, Node>, encrypts: bool) -> Vec<String> {
+fn wireguard_faults(nodes: &BTreeMap<&str, Node>, encrypts: bool) -> Vec<Fault> {
     let names = |wanted: fn(&Node) -> bool| -> Vec<String> {
         let on_network = nodes.iter().filter(|(_, node)| node.is_managed() && !node.uses_docker_network());
         on_network.filter(|(_, node)| wanted(node)).map(|(name, _)| (*name).to_owned()).collect()
@@ -203,31 +232,32 @@ fn wireguard_faults(nodes: &BTreeMap<&str, Node>, encrypts: bool) -> Vec<String>
         // The message begins with the node's public keys.
         let detail = nodes[name.as_str()].encryption.text("message").split_once("; ").unwrap_or_default().1;
         let line = format!("node {name} is still switching to encryption: {detail}; {ENCRYPTION_MANUAL}");
-        lines.push(line.replace(char::is_control, " "));
+        lines.push(FaultKind::Switching.shown_as(line.replace(char::is_control, " ")));
     }
     if switching.len() > MAX_NODE_LINES {
         let rest = switching.len() - MAX_NODE_LINES;
-        lines.push(format!("{rest} more nodes are still switching to encryption; {ENCRYPTION_MANUAL}"));
+        let line = format!("{rest} more nodes are still switching to encryption; {ENCRYPTION_MANUAL}");
+        lines.push(FaultKind::Switching.shown_as(line));
     }
 
     let (dialling, listening) = (names(|node| node.dial_out), names(|node| !node.dial_out));
-    let (problem, affected) = if encrypts {
+    let (kind, problem, affected) = if encrypts {
         let problem = "these nodes do not encrypt Pod traffic; start or upgrade their agents";
-        (problem, names(|node| !node.runs_wireguard()))
+        (FaultKind::Unencrypted, problem, names(|node| !node.runs_wireguard()))
     } else {
         let problem = "without wireguard.enabled, the Pods of these dial-out nodes reach no other node";
         let mut affected = names(|node| node.dial_out && !node.runs_wireguard());
         affected.retain(|_| dialling.len() + listening.len() > 1);
-        (problem, affected)
+        (FaultKind::Other, problem, affected)
     };
     if !affected.is_empty() {
-        lines.push(format!("{problem}: {}; {ENCRYPTION_MANUAL}", abridged(affected)));
+        lines.push(kind.shown_as(format!("{problem}: {}; {ENCRYPTION_MANUAL}", abridged(affected))));
     }
     if dialling.len() > 1 && listening.is_empty() {
         let problem = "all nodes dial out, so none can relay their Pod traffic";
-        lines.push(format!(
+        lines.push(FaultKind::Other.shown_as(format!(
             "{problem}; add a node that accepts connections; see docs/operate/nat.md#nodes-that-only-dial-out"
-        ));
+        )));
     }
     lines
 }
@@ -299,7 +329,7 @@ mod tests {
         });
         let policies =
             placed.map(|(name, ..)| record(name, json!({"podSelector": {"matchLabels": {"app": name}}}), json!({})));
-        let with = |config| diagnose(&nodes.each_ref(), &pods.each_ref(), &policies.each_ref(), &config, false);
+        let with = |config| diagnose(&nodes.each_ref(), &pods.each_ref(), &policies.each_ref(), &config, false).0;
         let status = with(PodNetworksConfig::vxlan());
         assert_eq!(json!(status.unmigrated_pods), json!({"new": 1, "old": 1}));
         let [duplicates, unenforced] = status.problems.as_slice() else { panic!("{status:?}") };
@@ -316,7 +346,7 @@ mod tests {
             let encryption = json!({"reason": reason, "message": "keys: none; clear with\nb"});
             (name, Node { encryption, dial_out, ..ready })
         });
-        let lines = wireguard_faults(&nodes.collect(), encrypts);
+        let lines: Vec<_> = wireguard_faults(&nodes.collect(), encrypts).into_iter().map(|it| it.line).collect();
         assert_eq!(lines.len(), expected.len(), "{lines:?}");
         assert!(lines.iter().zip(expected).all(|(line, part)| line.contains(*part)), "{lines:?}");
     }
@@ -336,7 +366,7 @@ mod tests {
         let mut nodes = vec![node("a", "docker://28", "False", "PeersUnreachable")];
         nodes.extend((0..20).map(|n| node(&format!("n{n}"), "docker://28", "True", "NoVxlan")));
         let problems =
-            diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan(), false).problems;
+            diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan(), false).0.problems;
         assert_eq!(
             problems[0],
             "node a cannot reach all other nodes (PeersUnreachable): a b; see docs/operate/networking.md"

@@ -21,7 +21,13 @@ const TOO_DEEP: &str = "the patched document is nested more than 120 levels deep
 const MAX_COPIED_BYTES: usize = 16 << 20;
 const NOWHERE: &str = "the path does not exist in the document";
 
-pub(super) fn apply(target: &Object, patch: &Value) -> Result<Value, StatusError> {
+pub(super) enum Outcome {
+    Patched(Value),
+    /// A `test` found another value.
+    TestFailed(String),
+}
+
+pub(super) fn apply(target: &Object, patch: &Value) -> Result<Outcome, StatusError> {
     let operations = match patch {
         Value::Array(list) => list.as_slice(),
         Value::Null => &[],
@@ -42,8 +48,10 @@ pub(super) fn apply(target: &Object, patch: &Value) -> Result<Value, StatusError
         if levels(path) > MAX_DEPTH {
             return Err(unprocessable(format!("operation {index}: the path has more than {MAX_DEPTH} elements")));
         }
-        perform(&mut document, operation, &mut copied)
-            .map_err(|why| unprocessable(format!("operation {index} at {path:?}: {why}")))?;
+        let located = |why: &str| format!("operation {index} at {path:?}: {why}");
+        if !perform(&mut document, operation, &mut copied).map_err(|why| unprocessable(located(why)))? {
+            return Ok(Outcome::TestFailed(located("value did not match")));
+        }
         if copied > MAX_COPIED_BYTES {
             return Err(StatusError::new(
                 Reason::RequestEntityTooLarge,
@@ -54,7 +62,7 @@ pub(super) fn apply(target: &Object, patch: &Value) -> Result<Value, StatusError
     if depth(&document) > MAX_DEPTH {
         return Err(unprocessable(TOO_DEEP));
     }
-    Ok(document)
+    Ok(Outcome::Patched(document))
 }
 
 /// Refuses what cannot be decoded as an operation; whether it makes sense shows later.
@@ -71,16 +79,17 @@ fn check_form(operation: &Value) -> Result<(), StatusError> {
     Ok(())
 }
 
-fn perform(document: &mut Value, operation: &Value, copied: &mut usize) -> Result<(), &'static str> {
+/// False if it is a `test` that does not hold.
+fn perform(document: &mut Value, operation: &Value, copied: &mut usize) -> Result<bool, &'static str> {
     let path = operation["path"].as_str().ok_or("`path` is missing")?;
     let value = &operation["value"];
-    match operation["op"].as_str().unwrap_or_default() {
+    let done = match operation["op"].as_str().unwrap_or_default() {
         "add" => add(document, path, value.clone()),
         "remove" => remove(document, path).map(drop),
         "replace" => replace(document, path, value.clone()),
         "test" => {
             let found = if path.is_empty() { &*document } else { read(document, path)? };
-            if found == value { Ok(()) } else { Err("value did not match") }
+            return Ok(found == value);
         }
         verb @ ("copy" | "move") => {
             let from = operation["from"].as_str().ok_or("`from` is missing")?;
@@ -94,7 +103,8 @@ fn perform(document: &mut Value, operation: &Value, copied: &mut usize) -> Resul
             add(document, path, taken)
         }
         _ => Err("unknown operation"),
-    }
+    };
+    done.map(|()| true)
 }
 
 fn add(document: &mut Value, path: &str, value: Value) -> Result<(), &'static str> {

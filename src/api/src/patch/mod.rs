@@ -72,7 +72,10 @@ pub fn apply(
     typedef: Option<&TypeDef>,
 ) -> Result<Object, StatusError> {
     let result = match kind {
-        PatchType::Json => json::apply(target, patch)?,
+        PatchType::Json => match json::apply(target, patch)? {
+            json::Outcome::Patched(document) => document,
+            json::Outcome::TestFailed(why) => return Err(unprocessable(why)),
+        },
         PatchType::Merge => {
             match patch {
                 Value::Object(_) => {}
@@ -99,7 +102,19 @@ pub fn apply(
         }
         PatchType::Apply => return Err(StatusError::internal("server-side apply is not a plain patch")),
     };
-    Object::from_value(result).map_err(|_| unprocessable("the patched document is not an object"))
+    into_object(result)
+}
+
+/// As [`apply`] with a JSON patch, but `None` if one of its `test` operations finds another value.
+pub fn apply_if_tests_hold(target: &Object, patch: &Value) -> Result<Option<Object>, StatusError> {
+    match json::apply(target, patch)? {
+        json::Outcome::Patched(document) => into_object(document).map(Some),
+        json::Outcome::TestFailed(_) => Ok(None),
+    }
+}
+
+fn into_object(document: Value) -> Result<Object, StatusError> {
+    Object::from_value(document).map_err(|_| unprocessable("the patched document is not an object"))
 }
 
 /// RFC 7386, but that a null in an element of a list leaves its member out as well,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::stuck::Stuck;
 use barque_api::{FieldError, Object, Reason, StatusError};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -210,16 +211,15 @@ fn check_state(pod: &Object, request: &LogRequest) -> Result<(), StatusError> {
             refuse(format!("container {container:?} in pod {name:?} is terminated"))
         };
     }
-    match state["waiting"]["reason"].as_str() {
-        Some("ErrImagePull") => {
-            refuse(format!("container {container:?} in pod {name:?} is waiting to start: image can't be pulled"))
-        }
-        Some("ImagePullBackOff") => refuse(format!(
-            "container {container:?} in pod {name:?} is waiting to start: trying and failing to pull image"
-        )),
-        Some(reason) => refuse(format!("container {container:?} in pod {name:?} is waiting to start: {reason}")),
-        None => refuse(format!("container {container:?} in pod {name:?} is waiting to start - no logs yet")),
-    }
+    let Some(reason) = state["waiting"]["reason"].as_str() else {
+        return refuse(format!("container {container:?} in pod {name:?} is waiting to start - no logs yet"));
+    };
+    let why = match Stuck::parse(reason) {
+        Some(Stuck::ErrImagePull) => "image can't be pulled",
+        Some(Stuck::ImagePullBackOff) => "trying and failing to pull image",
+        _ => reason,
+    };
+    refuse(format!("container {container:?} in pod {name:?} is waiting to start: {why}"))
 }
 
 #[cfg(test)]

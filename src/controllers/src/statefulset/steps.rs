@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use barque_api::legacy::kubernetes::is_rejected_by_node;
 use barque_api::{Reason, StatusError};
 use barque_runtime::{Aftermath, Batch, EventNote, EventType, OnFailure, Planned, WriteKind};
 use serde_json::json;
@@ -79,7 +80,7 @@ impl Pass<'_> {
 
     /// A Pod that has ended, however it ended, makes room for a new one.
     fn recreate(&mut self, pod: &Typed<Pod>) {
-        if pod.record.object().text(&["status", "message"]).starts_with(pods::REJECTED)
+        if is_rejected_by_node(pod.record.object().text(&["status", "message"]))
             && let Some(created) = &pod.value.metadata.creation_timestamp
         {
             let left = clock::pause_left(self.context.now, created.0, REJECTED_PAUSE);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::quota::QUOTAS;
-use barque_api::status::Cause;
 use barque_api::{Reason, StatusError};
 use barque_faults::Place;
+use barque_runtime::client::{STALE_TERM, STALE_TERM_CAUSE};
 use barque_store::{
     Draft, Key, Op, OpResult, Precondition, Record, RequestId, Revision, Snapshot, StoreError, Txn, TxnOutcome,
 };
@@ -15,10 +15,6 @@ use tokio::time::Instant;
 
 use super::{Admitted, Fingerprint, Notes, Pipeline, RequestContext, Target};
 
-/// Text in the message of the error that answers a write of an old term.
-const STALE_TERM: &str = "decided under a term that is over";
-/// The same, for programs.
-const STALE_TERM_CAUSE: &str = "StaleTerm";
 /// Storage name under which answers stand that are no version of their object.
 /// Nobody can watch it.
 const ANSWERS: &str = barque_store::tables::registry::ANSWERS.resource;
@@ -331,20 +327,15 @@ fn stale_term(target: &Target) -> StatusError {
 }
 
 /// Marks a conflict for [`is_stale_term`].
-pub(super) fn fenced(mut error: StatusError) -> StatusError {
-    error.causes.push(Cause {
-        reason: STALE_TERM_CAUSE.to_owned(),
-        message: STALE_TERM.to_owned(),
-        field: String::new(),
-    });
-    error
+pub(super) fn fenced(error: StatusError) -> StatusError {
+    error.with_cause(STALE_TERM_CAUSE, STALE_TERM)
 }
 
 /// Whether a write was refused because it had been decided under a Raft term
 /// that is over.
 #[must_use]
 pub fn is_stale_term(error: &StatusError) -> bool {
-    error.reason == Reason::Conflict && error.causes.iter().any(|cause| cause.reason == STALE_TERM_CAUSE)
+    error.reason == Reason::Conflict && error.has_cause(STALE_TERM_CAUSE)
 }
 
 /// A store's failure as clients see it. Where nothing was changed for sure,

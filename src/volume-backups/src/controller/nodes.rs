@@ -9,6 +9,7 @@ use barque_process::errors::chain;
 use barque_proto::v1::agent_backup_jobs_client::AgentBackupJobsClient;
 use barque_proto::v1::agent_backups_client::AgentBackupsClient;
 use barque_proto::v1::backup_job::Kind;
+use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{
     BackupJob, BackupJobState, BackupTask, BackupTaskState, SyncBackupJobsRequest, SyncBackupsRequest,
@@ -148,10 +149,11 @@ impl Controller<'_> {
         let (Kind::Restore(_), Some(restore), Some(volume)) = (&job.kind, claim.restore(), &claim.volume) else {
             return Ok(());
         };
+        let failure = report.map_or(Failure::Other, BackupJobState::failure);
         let running = BackupTaskState::default();
         let report = report.map(|state| state.task.as_ref().unwrap_or(&running));
-        let next =
-            restores::after(&restore, report).map(|next| restores::checked(snapshot, claim, restore.phase, next));
+        let next = restores::after(&restore, report, failure)
+            .map(|next| restores::checked(snapshot, claim, restore.phase, next));
         if restore.phase == Phase::Filling && report.is_ok_and(|state| state.phase() == Reported::Failed) {
             self.paused.insert(restore.id.clone(), Instant::now() + RETRY_PAUSE);
         }

@@ -42,7 +42,7 @@ impl Controller<'_> {
             presences.insert(&claim.repository, presence);
             if restores::is_node_gone(snapshot, volume, presence) {
                 match restores::against_refilling(&self.locate_elsewhere(snapshot, claim.epoch(), volume).await) {
-                    Some(why) => drop(decisions.insert(claim.repository.clone(), Decision::Wait(why))),
+                    Some(wait) => drop(decisions.insert(claim.repository.clone(), wait)),
                     None => free.extend(claim.state.placement.is_some().then_some(&claim.repository)),
                 }
             }

@@ -9,6 +9,7 @@ use barque_api::node_volumes::{self, DIRECTORY, NODE, UNUSED};
 use barque_api::volume_restore::{BACKUP, NODE_LABEL, Phase, RESTORE, Restore};
 use barque_api::{Object, volume_dumps};
 use barque_config::VolumeBackupsConfig;
+use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupTaskState, Presence, VolumeBackup};
 use barque_store::{Draft, Key, Op, Snapshot};
@@ -127,8 +128,7 @@ impl Cluster {
     }
 
     fn advance(&mut self, presence: Option<Presence>) -> (Option<Phase>, Option<String>) {
-        let (all, decision) =
-            (self.all(), restores::against_refilling(&self.others).map_or(Decision::Scheduler, Decision::Wait));
+        let (all, decision) = (self.all(), restores::against_refilling(&self.others).unwrap_or(Decision::Scheduler));
         if let Some(volume) = restores::advanced(&self.snapshot, &all, &all[0], presence, decision) {
             self.set_volume(volume);
         }
@@ -244,7 +244,7 @@ fn pods_start_again_only_when_the_node_has_said_which_data_it_has() {
         (Phase::Switching, Some(Reported::Done), None),
         (Phase::Filling, Some(Reported::Failed), Some(Phase::Filling)),
     ] {
-        let next = restores::after(&restore(phase), report.map(state).as_ref().ok_or("silent"));
+        let next = restores::after(&restore(phase), report.map(state).as_ref().ok_or("silent"), Failure::Other);
         assert_eq!(next.map(|it| it.phase), expected, "{phase:?} {report:?}");
     }
 }

@@ -4,27 +4,29 @@
 
 use barque_admin::findings::{Area, Finding, Severity};
 
-/// Enough for ``the leader's loop `acme` `` or `publishing by DNS fails`, and too few for any details.
-const SUBJECT_WORDS: usize = 4;
+use crate::cluster::network::{Fault, FaultKind};
+
+pub const NETWORK_FAULT: &str = "PodNetworkFault";
 
 pub fn of_controller(line: &str, code: &str) -> Finding {
-    let subject = line.split(' ').take(SUBJECT_WORDS).collect::<Vec<_>>().join(" ");
     let finding = Finding::new(Area::Controllers, line, "see `journalctl -u barque` on the leader");
-    finding.coded(code, Severity::Warning).about(subject)
+    finding.coded(code, Severity::Warning).about(barque_api::legacy::controller_subject(line))
 }
 
-/// The line begins with the master's name.
-pub fn of_backup(line: &str, area: Area) -> Finding {
+pub fn of_backup(line: &str, area: Area, master: &str) -> Finding {
     let finding = Finding::new(area, line, "remove the cause, and run `barque cluster backup now`");
-    finding.coded("BackupFailing", Severity::Warning).shared_by(line.split(' ').next())
+    finding.coded("BackupFailing", Severity::Warning).shared_by([master])
 }
 
-pub fn of_network(line: &str, is_rolling: bool) -> Finding {
-    let is_switching =
-        line.contains("still switching to encryption") || (is_rolling && line.contains("do not encrypt"));
-    let node = line.strip_prefix("node ").and_then(|rest| rest.split(' ').next()).filter(|_| !is_switching);
-    let finding = Finding::new(Area::Network, line, "run `barque doctor` on the nodes in question");
-    finding.coded("PodNetworkFault", if is_switching { Severity::Info } else { Severity::Warning }).shared_by(node)
+pub fn of_network(fault: &Fault, is_rolling: bool) -> Finding {
+    let (severity, node) = match &fault.kind {
+        FaultKind::Node(name) => (Severity::Warning, Some(name)),
+        FaultKind::Switching => (Severity::Info, None),
+        FaultKind::Unencrypted if is_rolling => (Severity::Info, None),
+        FaultKind::Unencrypted | FaultKind::Other => (Severity::Warning, None),
+    };
+    let finding = Finding::new(Area::Network, &fault.line, "run `barque doctor` on the nodes in question");
+    finding.coded(NETWORK_FAULT, severity).shared_by(node)
 }
 
 #[cfg(test)]
@@ -36,7 +38,8 @@ mod tests {
         let publishing =
             |names: &str| of_controller(&format!("publishing by DNS fails for {names}: refused"), "C").key();
         assert_eq!(publishing("the API"), publishing("the API, Service a/b"));
-        let [a, b] = ["a", "b"].map(|name| of_network(&format!("node {name} cannot reach all other nodes"), false));
+        let [a, b] =
+            ["a", "b"].map(|name| of_network(&FaultKind::Node(name.into()).shown_as(format!("{name} fails")), false));
         assert_eq!((a.key(), a.objects), (b.key(), vec!["a".to_owned()]));
     }
 }

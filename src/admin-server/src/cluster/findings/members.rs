@@ -11,9 +11,7 @@ use barque_store::MasterId;
 /// Entries that a member may lack without it being a problem.
 const MAX_LAG: u64 = 10_000;
 
-pub fn silence(name: &str) -> String {
-    format!("{name} does not respond")
-}
+pub const MASTER_DOWN: &str = "MasterDown";
 
 pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -69,8 +67,8 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
         if !member.reachable {
             let replace = format!("barque cluster token create --replace {name}");
             add(
-                ("MasterDown", urgency, name),
-                silence(name),
+                (MASTER_DOWN, urgency, name),
+                format!("{name} does not respond"),
                 &format!("start it; if it is lost for good, run `{replace}`"),
             );
         }

@@ -26,6 +26,7 @@ use barque_store::{Store, StoreError, Term};
 pub(super) use self::masters::Reporting;
 pub(super) use self::members::of_members;
 pub use self::metric::FindingsMetric;
+use super::network::FaultKind;
 use super::{ClusterPaths, duplicates, links};
 
 /// How far a full status looks.
@@ -78,8 +79,10 @@ impl ClusterPaths {
         add(Area::Settings, "SettingsDiffer", unless_rolling, remedy, settings);
         add(Area::Masters, "DuplicateMaster", Critical, unique, duplicates::problems(&self.store));
         for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
-            let failing = failures::problems(&snapshot, &self.store.members(), step);
-            health.findings.extend(failing.iter().map(|line| lines::of_backup(line, area)));
+            for member in self.store.members() {
+                let failing = failures::problems(&snapshot, std::slice::from_ref(&member), step);
+                health.findings.extend(failing.iter().map(|line| lines::of_backup(line, area, &member.name)));
+            }
         }
         let failing = barque_runtime::loops::problems(&snapshot, term);
         health.findings.extend(failing.iter().map(|line| lines::of_controller(line, "ControllerFailing")));
@@ -120,7 +123,7 @@ impl ClusterPaths {
             self.add_masters_findings(health, status, depth),
         );
         for (name, finding) in refused {
-            health.findings.retain(|it| it.problem != members::silence(&name));
+            health.findings.retain(|it| it.code != members::MASTER_DOWN || it.subject != name);
             health.findings.push(finding);
         }
         // Without a quorum, a dead node stays ready.
@@ -129,12 +132,19 @@ impl ClusterPaths {
             health.summary.entry(Area::Nodes).or_default().push_str("; this is from before the quorum was lost");
         }
         health.findings.extend(members::of_versions(status));
-        match network {
-            Ok(network) => health.network = network,
-            Err(error) => health.network.problems.push(format!("the Pod network was not checked: {error}")),
-        }
+        let faults = match network {
+            Ok((network, faults)) => {
+                health.network = network;
+                faults
+            }
+            Err(error) => {
+                let line = format!("the Pod network was not checked: {error}");
+                health.network.problems.push(line.clone());
+                vec![FaultKind::Other.shown_as(line)]
+            }
+        };
         let is_rolling = is_rolling(health);
-        health.findings.extend(health.network.problems.iter().map(|line| lines::of_network(line, is_rolling)));
+        health.findings.extend(faults.iter().map(|fault| lines::of_network(fault, is_rolling)));
         health.findings.extend(volumes);
         let (config, now) = (self.config.backups().volumes, self.world.now().as_second());
         let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);

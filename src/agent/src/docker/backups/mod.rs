@@ -22,6 +22,7 @@ use barque_process::errors::chain;
 use barque_proto::v1::agent_backup_jobs_server::{AgentBackupJobs, AgentBackupJobsServer};
 use barque_proto::v1::agent_backups_server::{AgentBackups, AgentBackupsServer};
 use barque_proto::v1::backup_job::Kind;
+use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::backup_task_state::Phase;
 use barque_proto::v1::{
@@ -64,6 +65,8 @@ enum TaskError {
     Engine(#[from] bollard::errors::Error),
     #[error(transparent)]
     NoRoom(#[from] room::NoRoom),
+    #[error("the bucket has no backup of this claim")]
+    NoBackup,
     #[error("{0}")]
     Refused(String),
 }
@@ -177,6 +180,16 @@ fn ended(phase: Phase, backups: Vec<VolumeBackup>, message: String) -> BackupJob
     state
 }
 
+fn failed(error: &TaskError) -> BackupJobState {
+    let mut state = ended(Phase::Failed, Vec::new(), chain(error));
+    state.set_failure(match error {
+        TaskError::NoRoom(room::NoRoom::Before { .. } | room::NoRoom::Meanwhile) => Failure::NoRoom,
+        TaskError::NoBackup | TaskError::Restic(barque_restic::Error::NoRepository) => Failure::NoBackup,
+        _ => Failure::Other,
+    });
+    state
+}
+
 fn done(backups: Vec<VolumeBackup>, warning: String) -> BackupJobState {
     ended(Phase::Done, backups, warning)
 }
@@ -213,7 +226,7 @@ impl Task {
         let outcome = self.work(&node, kind.as_ref()).await;
         // The next agent does it again.
         if !self.shutdown.is_cancelled() {
-            self.state.send_replace(outcome.unwrap_or_else(|error| ended(Phase::Failed, Vec::new(), chain(&error))));
+            self.state.send_replace(outcome.unwrap_or_else(|error| failed(&error)));
         }
     }
 

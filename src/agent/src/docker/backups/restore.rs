@@ -19,8 +19,10 @@ const POLL: Duration = Duration::from_millis(200);
 pub(super) fn choose<'a>(restic: &'a Restic, id: &str, claim_uid: &str) -> Result<&'a Backup, TaskError> {
     let mut all = restic.backups.iter();
     let found = all.find(|it| it.id.starts_with(id) && (claim_uid.is_empty() || it.claim_uid == claim_uid));
-    let what = if id.is_empty() { "of this claim" } else { id };
-    found.ok_or_else(|| TaskError::Refused(format!("the bucket has no backup {what}")))
+    found.ok_or_else(|| match id {
+        "" => TaskError::NoBackup,
+        _ => TaskError::Refused(format!("the bucket has no backup {id}")),
+    })
 }
 
 async fn lock(path: &Path) -> VolumeLock {

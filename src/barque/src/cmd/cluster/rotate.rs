@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use barque_admin::authority::OLD_KUBECONFIG;
+use barque_admin::authority::OLD_KUBECONFIG_CAUSE;
 use barque_admin::call::{CallError, Reply};
 use barque_admin::findings::{Area, Finding};
 use barque_admin::messages::{Kubeconfig, Rotation};
@@ -141,7 +141,13 @@ pub async fn whole_ca(connection: &RemoteArgs, output: Output) -> Result<(), Box
 }
 
 fn is_stale_kubeconfig(error: &(dyn Error + 'static)) -> bool {
-    matches!(error.downcast_ref(), Some(CallError::Refused { code: 409, message, .. }) if message.starts_with(OLD_KUBECONFIG))
+    let Some(CallError::Refused { code: 409, message, status }) = error.downcast_ref::<CallError>() else {
+        return false;
+    };
+    match status["details"]["causes"].as_array() {
+        Some(causes) => causes.iter().any(|cause| cause["reason"] == OLD_KUBECONFIG_CAUSE),
+        None => barque_api::legacy::is_old_kubeconfig(message),
+    }
 }
 
 /// Waits until every namespace has the CAs that the masters trust.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use barque_api::patch::{self, PatchType};
+use barque_api::patch;
 use barque_api::status::Cause;
 use barque_api::{Object, Registry, Resource, StatusError, managed};
 use barque_cel::{ObjectVal, Value, limits};
@@ -166,9 +166,9 @@ fn mutate(
         }
         (Mutation::JsonPatch(_), Value::List(_)) => {
             let operations = value.to_json().map_err(|error| error.message)?;
-            match patch::apply(PatchType::Json, &current, &operations, None) {
-                Ok(after) => after,
-                Err(error) if is_failed_test(&error) => return Ok(None),
+            match patch::apply_if_tests_hold(&current, &operations) {
+                Ok(Some(after)) => after,
+                Ok(None) => return Ok(None),
                 Err(error) => {
                     let why = error.causes.first().map_or(error.message.clone(), |cause| cause.message.clone());
                     return Err(format!("JSON Patch: {why}"));
@@ -182,11 +182,6 @@ fn mutate(
         return Err("apiVersion, kind and metadata.managedFields must not be changed".to_owned());
     }
     Ok(Some(after).filter(|after| *after != current))
-}
-
-/// A patch whose `test` does not hold leaves the object alone.
-fn is_failed_test(error: &StatusError) -> bool {
-    error.causes.iter().any(|cause| cause.message.ends_with("value did not match"))
 }
 
 /// Types of nested objects must be named after the path on which they stand.

@@ -57,8 +57,6 @@ const LOOK_AGAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Label of a Secret whose token is no longer good: the day since when.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
-/// In the text with which such a token is refused.
-const MARKED_INVALID: &str = "has been marked invalid";
 /// Said to whoever uses a token that its account lists: once such tokens were
 /// made for every account.
 const GENERATED: &str = "Use tokens from the TokenRequest API or manually created secret-based tokens instead of \
@@ -528,23 +526,32 @@ fn legacy_claims(parsed: &Unverified<'_>, token: &str) -> Result<Verified, Strin
     })
 }
 
+/// Why a token with a valid signature is refused.
+enum Refusal {
+    /// It has expired, or is not valid yet.
+    Untimely,
+    /// What it is bound to is gone. A newer state might know better.
+    Lost,
+    /// Its Secret has the label [`INVALID_SINCE`].
+    MarkedInvalid,
+}
+
 impl Verified {
-    /// Whether the token may be used at this moment; `Err` says why not, and
-    /// whether a newer state might know better.
-    fn check(&self, snapshot: &Snapshot, now: Timestamp) -> Result<(), (String, bool)> {
+    /// Whether the token may be used at this moment.
+    fn check(&self, snapshot: &Snapshot, now: Timestamp) -> Result<(), (String, Refusal)> {
         let time = now.as_second();
         if self.expires.is_some_and(|until| time - LEEWAY_SECONDS > until) {
-            return Err(("service account token has expired".to_owned(), false));
+            return Err(("service account token has expired".to_owned(), Refusal::Untimely));
         }
         if self.not_before.is_some_and(|from| time + LEEWAY_SECONDS < from) {
-            return Err(("service account token is not valid yet".to_owned(), false));
+            return Err(("service account token is not valid yet".to_owned(), Refusal::Untimely));
         }
         if self.issued.is_some_and(|issued| time + LEEWAY_SECONDS < issued) {
-            return Err(("service account token is issued in the future".to_owned(), false));
+            return Err(("service account token is issued in the future".to_owned(), Refusal::Untimely));
         }
-        let lost = |text: String| Err((text, true));
+        let lost = |text: String| Err((text, Refusal::Lost));
         let called = if self.legacy.is_some() { "Token" } else { "service account token" };
-        let invalidated = || (format!("{called} has been invalidated"), true);
+        let invalidated = || (format!("{called} has been invalidated"), Refusal::Lost);
         let namespace = &self.namespace;
         let Some(account) = snapshot.find("serviceaccounts", namespace, &self.account.name) else {
             return lost(format!("serviceaccounts {:?} not found", self.account.name));
@@ -570,7 +577,7 @@ impl Verified {
                     record.uid(),
                     bound.uid
                 );
-                return Err((text, true));
+                return Err((text, Refusal::Lost));
             }
             Ok(Arc::clone(record))
         };
@@ -582,12 +589,13 @@ impl Verified {
                     return lost("Token does not match server's copy".to_owned());
                 }
                 if secret.object().label(INVALID_SINCE).is_some_and(|since| !since.is_empty()) {
-                    return lost(format!(
-                        "the token in secret {namespace}/{} for service account {namespace}/{} {MARKED_INVALID}. Use \
-                         tokens from the TokenRequest API or manually created secret-based tokens, or remove the \
-                         '{INVALID_SINCE}' label from the secret to temporarily allow use of this token",
+                    let text = format!(
+                        "the token in secret {namespace}/{} for service account {namespace}/{} has been marked \
+                         invalid. Use tokens from the TokenRequest API or manually created secret-based tokens, or \
+                         remove the '{INVALID_SINCE}' label from the secret to temporarily allow use of this token",
                         bound.name, self.account.name
-                    ));
+                    );
+                    return Err((text, Refusal::MarkedInvalid));
                 }
             }
         }
@@ -680,14 +688,14 @@ impl ServiceAccountAuthenticator {
         listed.into_iter().flatten().any(|one| one["name"] == *secret.name)
     }
 
-    async fn check(&self, verified: &Verified) -> Result<(), String> {
+    async fn check(&self, verified: &Verified) -> Result<(), (String, Refusal)> {
         let check = || verified.check(&self.store.view().snapshot(), self.world.now());
         match check() {
             Ok(()) => Ok(()),
-            Err((why, false)) => Err(why),
+            Err(why @ (_, Refusal::Untimely)) => Err(why),
             // Another master may have issued it a moment ago.
-            Err((why, true)) => match self.store.read_barrier(LOOK_AGAIN_TIMEOUT).await {
-                Ok(_) => check().map_err(|(why, _)| why),
+            Err(why) => match self.store.read_barrier(LOOK_AGAIN_TIMEOUT).await {
+                Ok(_) => check(),
                 Err(_) => Err(why),
             },
         }
@@ -707,10 +715,10 @@ impl TokenAuthenticator for ServiceAccountAuthenticator {
             }
             let checked = self.check(&verified).await;
             // Who cleans up must see that somebody still needs what is not good any more.
-            if checked.as_ref().err().is_none_or(|why| why.contains(MARKED_INVALID)) {
+            if matches!(checked, Ok(()) | Err((_, Refusal::MarkedInvalid))) {
                 self.note_use(&verified).await;
             }
-            checked?;
+            checked.map_err(|(why, _)| why)?;
             let warning = if self.is_generated(&verified) { GENERATED } else { "" };
             Ok(Some(Bearer { warning, ..Bearer::new(Arc::clone(&verified.user), meant_for) }))
         })

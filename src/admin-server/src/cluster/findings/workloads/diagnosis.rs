@@ -7,6 +7,8 @@ use std::time::Duration;
 use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::legacy::kubernetes::{failed_webhook, is_config_mount};
+use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
 use barque_scheduler::moves::stranded;
 use barque_scheduler::pod::PodInfo;
@@ -120,10 +122,10 @@ impl<'a> Diagnosis<'a> {
         if pod.is("PodReadyToStartContainers") {
             return None;
         }
-        let event = self.newest_event(pod.record, &["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"])?;
+        let event = self.newest_event(pod.record, |reason| Stuck::parse(reason).is_some_and(Stuck::is_setup))?;
         let message = event.text(&["message"]);
-        let is_config = ["configmap ", "secret ", "config key"].iter().any(|word| message.contains(word));
-        let kind = if event.text(&["reason"]) == "FailedCreatePodSandBox" {
+        let is_config = is_config_mount(&message);
+        let kind = if Stuck::parse(&event.text(&["reason"])) == Some(Stuck::FailedCreatePodSandBox) {
             Kind::Node(STRANDED, pod.outline.node_name.clone())
         } else {
             claims.first().filter(|_| !is_config).map_or(Kind::Config, |claim| Kind::Volume(claim.class()))
@@ -133,7 +135,7 @@ impl<'a> Diagnosis<'a> {
 
     fn refusal(&self, workload: &Workload<'_>) -> Option<Cause> {
         let (message, since) = if matches!(workload.kind, "StatefulSet" | "DaemonSet") {
-            let event = self.newest_event(workload.record, &["FailedCreate"])?;
+            let event = self.newest_event(workload.record, |reason| reason == "FailedCreate")?;
             let last: Option<Timestamp> = event.text(&["lastTimestamp"]).parse().ok();
             if workload.pods.iter().any(|pod| created_at(pod.record) > last) {
                 return None;
@@ -146,8 +148,7 @@ impl<'a> Diagnosis<'a> {
             (refusal.text("message").to_owned(), time(refusal, "lastTransitionTime"))
         };
         // Users can write Events, and a refusal may quote their text.
-        let named = message.split_once("failed calling webhook \"").and_then(|(_, rest)| rest.split_once('"'));
-        let webhook = named.map(|(name, _)| name.to_owned()).filter(|name| self.has_webhook(name));
+        let webhook = failed_webhook(&message).filter(|name| self.has_webhook(name)).map(str::to_owned);
         Some(webhook.map_or(Kind::Refused, Kind::Webhook).because(format!("Pods are refused: {message}")).began(since))
     }
 
@@ -160,7 +161,7 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// An Event's name begins with that of its object.
-    fn newest_event(&self, about: &Record, reasons: &[&str]) -> Option<&'a Record> {
+    fn newest_event(&self, about: &Record, is_wanted: fn(&str) -> bool) -> Option<&'a Record> {
         let (namespace, prefix) = (&*about.key().object.namespace, format!("{}.", about.key().object.name));
         let start = ObjectName::new(namespace, prefix.as_str());
         let newest = self
@@ -168,7 +169,7 @@ impl<'a> Diagnosis<'a> {
             .list_after("events", Some(namespace), Some(&start))
             .take_while(|it| it.key().object.name.starts_with(&prefix))
             .take(MAX_EVENTS)
-            .filter(|it| reasons.contains(&it.text(&["reason"]).as_str()))
+            .filter(|it| is_wanted(&it.text(&["reason"])))
             .filter(|it| it.text(&["involvedObject", "uid"]) == about.uid())
             .max_by_key(|it| it.revision())?;
         (!has_lasted(self.now, newest.text(&["lastTimestamp"]).parse().ok(), EVENT_LIFETIME)).then_some(&**newest)
@@ -221,10 +222,12 @@ fn describe_wait(container: &Value) -> Option<String> {
 }
 
 fn failure(container: &Value) -> Option<Cause> {
-    let kind = match container.at("state").at("waiting").text("reason") {
-        "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName" => Kind::Image,
-        "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => Kind::Config,
-        "CrashLoopBackOff" => return container.at("lastState").given("terminated").map(|end| exited(container, end)),
+    let kind = match Stuck::of_container(container) {
+        Some(stuck) if stuck.is_image() => Kind::Image,
+        Some(stuck) if stuck.is_container() => Kind::Config,
+        Some(Stuck::CrashLoopBackOff) => {
+            return container.at("lastState").given("terminated").map(|end| exited(container, end));
+        }
         _ => return container.at("state").given("terminated").map(|end| exited(container, end)),
     };
     Some(kind.because(describe_wait(container)?))

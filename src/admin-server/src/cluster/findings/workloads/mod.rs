@@ -23,6 +23,7 @@ use self::cause::{Cause, Kind};
 use self::diagnosis::Diagnosis;
 use self::shortfall::Workload;
 use super::conditions::NO_NETWORK;
+use super::lines::NETWORK_FAULT;
 
 /// Beyond so many new findings about the cluster, workloads are listed as applications.
 const MAX_CAUSES: usize = 20;
@@ -83,9 +84,8 @@ fn finding(area: Area, problem: &str, cause: &Cause, severity: Severity) -> Find
 fn position(health: &Health, kind: &Kind) -> Option<usize> {
     let (subject, (code, _)) = (kind.shared_subject()?, kind.code_and_remedy());
     health.findings.iter().position(|it| {
-        // The network's problems are only lines of text.
-        (code == NO_NETWORK && it.problem.starts_with(&format!("node {subject} has no working network")))
-            || (it.code == code && (it.subject == subject || it.objects.iter().any(|name| name == subject)))
+        (it.code == code || (code == NO_NETWORK && it.code == NETWORK_FAULT))
+            && (it.subject == subject || it.objects.iter().any(|name| name == subject))
     })
 }
 

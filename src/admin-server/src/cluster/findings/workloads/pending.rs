@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::legacy::kubernetes::Unscheduled;
 use barque_api::volume_move::Move;
 use barque_api::volume_restore::Restore;
 use barque_scheduler::node::{NodeInfo, TaintInfo};
@@ -102,13 +103,12 @@ pub fn cause(
     let condition = pod.condition("PodScheduled");
     let is_rejected = condition.is_some_and(|it| it.reason.as_deref() == Some("Unschedulable"));
     let message = condition.and_then(|it| it.message.as_deref()).unwrap_or("no scheduler has placed a Pod");
-    let message = message.split_once(" preemption:").map_or(message, |(reasons, _)| reasons);
-    let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
+    let Unscheduled { message, lacks_volume, lacks_room, .. } = Unscheduled::parse(message);
     if claims.len() < shape.claims.len() {
         return Kind::Config.because(message);
     }
     // Otherwise the claim only waits for its Pod to find a node.
-    if (condition.is_none() || says(&["unbound immediate", "volumes to bind", "free storage", "non-existent"]))
+    if (condition.is_none() || lacks_volume)
         && let Some(claim) = claims.iter().find(|it| it.volume.is_none())
     {
         return claim.unbound(snapshot);
@@ -132,7 +132,7 @@ pub fn cause(
     {
         let detail = format!("Pods wait for node {name}, which is tainted {}", taint.key);
         Kind::Node("NodeTainted", name.to_string()).because(detail)
-    } else if !open.is_empty() && says(&["Insufficient", "Too many pods"]) {
+    } else if !open.is_empty() && lacks_room {
         Kind::Capacity.because(format!("no node has room for some Pods: {message}"))
     } else {
         Kind::Unschedulable.because(message)

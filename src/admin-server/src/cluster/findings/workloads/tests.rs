@@ -187,6 +187,19 @@ fn a_drain_and_a_restore_are_no_problem_of_the_cluster() {
 }
 
 #[test]
+fn the_schedulers_wording_is_understood() {
+    use barque_api::legacy::kubernetes::Unscheduled;
+    use barque_scheduler::failure::Rejection;
+
+    for rejection in [Rejection::NoVolume, Rejection::StorageFull, Rejection::VolumeGone] {
+        assert!(Unscheduled::parse(&rejection.text()).lacks_volume, "{rejection:?}");
+    }
+    for rejection in [Rejection::TooManyPods, Rejection::Insufficient { resource: "cpu".into(), never: false }] {
+        assert!(Unscheduled::parse(&rejection.text()).lacks_room, "{rejection:?}");
+    }
+}
+
+#[test]
 fn a_failed_mount_is_the_clusters_unless_a_secret_is_missing() {
     let mut cluster = Cluster::new();
     cluster.database(waiting("ContainerCreating"), json!({}));

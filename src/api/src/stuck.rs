@@ -1,0 +1,90 @@
+//! Why a Pod does not run: the one list of the `reason` codes that nodes report. The names are the kubelet's.
+
+/// The `reason` of a waiting container, or of an Event about its Pod, that means a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stuck {
+    /// The last pull failed.
+    ErrImagePull,
+    /// A pull failed, and the next one is delayed.
+    ImagePullBackOff,
+    /// The image is absent, and the policy forbids a pull.
+    ErrImageNeverPull,
+    /// The image reference cannot be parsed.
+    InvalidImageName,
+    /// The Pod's spec, or an object that it refers to, is unusable.
+    CreateContainerConfigError,
+    /// The node cannot create the container.
+    CreateContainerError,
+    /// The node cannot start the container.
+    RunContainerError,
+    /// The container ended, and its restart is delayed.
+    CrashLoopBackOff,
+    /// The node cannot create the sandbox.
+    FailedCreatePodSandBox,
+    /// A volume cannot be mounted.
+    FailedMount,
+    /// A volume cannot be attached.
+    FailedAttachVolume,
+}
+
+impl Stuck {
+    /// `None` for any other reason, such as `ContainerCreating`.
+    pub fn parse(reason: &str) -> Option<Self> {
+        Some(match reason {
+            "ErrImagePull" => Self::ErrImagePull,
+            "ImagePullBackOff" => Self::ImagePullBackOff,
+            "ErrImageNeverPull" => Self::ErrImageNeverPull,
+            "InvalidImageName" => Self::InvalidImageName,
+            "CreateContainerConfigError" => Self::CreateContainerConfigError,
+            "CreateContainerError" => Self::CreateContainerError,
+            "RunContainerError" => Self::RunContainerError,
+            "CrashLoopBackOff" => Self::CrashLoopBackOff,
+            "FailedCreatePodSandBox" => Self::FailedCreatePodSandBox,
+            "FailedMount" => Self::FailedMount,
+            "FailedAttachVolume" => Self::FailedAttachVolume,
+            _ => return None,
+        })
+    }
+
+    /// Reads an entry of `containerStatuses` or `initContainerStatuses`.
+    pub fn of_container(status: &serde_json::Value) -> Option<Self> {
+        Self::parse(status["state"]["waiting"]["reason"].as_str()?)
+    }
+
+    /// Whether the node cannot get the image.
+    pub fn is_image(self) -> bool {
+        matches!(self, Self::ErrImagePull | Self::ImagePullBackOff | Self::ErrImageNeverPull | Self::InvalidImageName)
+    }
+
+    /// Whether the image is there, but the container cannot be created or started.
+    pub fn is_container(self) -> bool {
+        matches!(self, Self::CreateContainerConfigError | Self::CreateContainerError | Self::RunContainerError)
+    }
+
+    /// Whether it comes before the sandbox runs. Such failures are reported in Events.
+    pub fn is_setup(self) -> bool {
+        matches!(self, Self::FailedCreatePodSandBox | Self::FailedMount | Self::FailedAttachVolume)
+    }
+
+    /// Whether the Pod might start on another node.
+    pub fn may_lie_with_node(self) -> bool {
+        !matches!(
+            self,
+            Self::InvalidImageName
+                | Self::CreateContainerConfigError
+                | Self::CrashLoopBackOff
+                | Self::FailedAttachVolume
+        )
+    }
+
+    /// Whether no retry can help.
+    pub fn is_permanent(self) -> bool {
+        self == Self::InvalidImageName
+    }
+
+    /// Whether it is expected to last until someone supplies an image or an object.
+    pub fn awaits_input(self) -> bool {
+        matches!(self, Self::ImagePullBackOff | Self::ErrImageNeverPull | Self::CreateContainerConfigError)
+    }
+}
