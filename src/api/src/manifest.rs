@@ -20,6 +20,26 @@ pub fn runs_first(object: &Value) -> bool {
     annotations[RUN_FIRST] == "true" || hooks.any(|hook| matches!(hook.trim(), "pre-install" | "pre-upgrade"))
 }
 
+/// The `reason` of a refusal's cause while the leader does not watch releases.
+pub const CAUSE_UNWATCHED: &str = "ReleasesUnwatched";
+
+/// What the message of a release's revision says, for programs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RevisionDetails {
+    /// It removed the release.
+    pub is_removal: bool,
+    /// It is a rollback to this revision.
+    pub returns_to: Option<u64>,
+    /// It has failed with healthy workloads, for a problem that a rollback would not fix.
+    pub is_preexisting: bool,
+    /// It is progressing, but the leader does not watch releases.
+    pub is_unwatched: bool,
+    /// Of a healthy revision.
+    pub warnings: Vec<String>,
+}
+
 /// The objects of a document: the items of a `List`, at any depth, or else the
 /// document itself. Items of a typed list (`PodList`) inherit its version and kind.
 pub fn objects(mut document: Value) -> Vec<Value> {

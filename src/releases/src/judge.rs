@@ -90,6 +90,13 @@ impl Judge {
     }
 }
 
+/// The name of the workload that a [`Verdict::Failed`] about them blames.
+pub fn culprit(workloads: &[(String, Health)]) -> Option<&str> {
+    let failed = workloads.iter().find(|(_, it)| matches!(it, Health::Failed(_)));
+    let (name, _) = failed.or_else(|| workloads.iter().find(|(_, it)| matches!(it, Health::Waiting(_))))?;
+    Some(name.as_str())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

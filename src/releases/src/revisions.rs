@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::manifest::RevisionDetails;
 use barque_api::{Object, StatusError};
 use barque_apiserver::pipeline::releases::health::{Unserved, stale_configuration};
 use barque_apiserver::pipeline::releases::{
@@ -22,7 +23,7 @@ use tracing::{info, warn};
 
 use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
 use super::baseline::Baseline;
-use super::judge::{Judge, Verdict};
+use super::judge::{self, Judge, Verdict};
 
 const MAX_CONCURRENT_ROLLBACKS: usize = 8;
 /// In the message of a healthy revision.
@@ -166,31 +167,36 @@ impl Revisions {
         let reason = match rollout.judge.judge(&states, head.policy, moment) {
             Verdict::Undecided => return Ok(()),
             Verdict::Healthy if unjudged.is_empty() => {
+                let mut details = head.details(snapshot)?;
                 let (phase, message) = match Judge::default().judge(&unserved.problems, head.policy, moment) {
                     Verdict::Undecided => return Ok(()),
-                    Verdict::Healthy => (Phase::Healthy, healthy_message(snapshot, head, unserved.warnings)?),
+                    Verdict::Healthy => {
+                        let warnings = stale_configuration(snapshot, head)?.into_iter().chain(unserved.warnings);
+                        details.warnings = warnings.take(MAX_WARNINGS).collect();
+                        (Phase::Healthy, healthy_message(head, &details.warnings))
+                    }
                     Verdict::Failed(reason) => {
+                        details.is_preexisting = true;
                         (Phase::Failed, format!("{reason}; going back one revision would not fix that"))
                     }
                 };
-                return settle(context, head, phase, message).await;
+                return settle(context, head, phase, message, &details).await;
             }
             // Nothing is rolled back: the change may be somebody's repair.
             Verdict::Healthy => {
-                return settle(context, head, Phase::Failed, format!("not checked: {}", unjudged.join("; "))).await;
+                return fail(context, head, format!("not checked: {}", unjudged.join("; "))).await;
             }
             Verdict::Failed(reason) => reason,
         };
         if !head.policy.rollback {
-            settle(context, head, Phase::Failed, reason).await
+            fail(context, head, reason).await
         } else if !rollout.has_changes {
-            settle(context, head, Phase::Failed, format!("{reason}; it changed nothing that could be rolled back"))
-                .await
+            fail(context, head, format!("{reason}; it changed nothing that could be rolled back")).await
         } else if moment.is_late(head.policy) {
-            settle(context, head, Phase::Failed, format!("{reason}; not rolled back: no leader watched it in time"))
-                .await
+            fail(context, head, format!("{reason}; not rolled back: no leader watched it in time")).await
         } else {
-            let culprit = live.into_iter().find(|(name, _)| reason.contains(&format!("{name}: "))).map(|(_, it)| it);
+            let culprit =
+                live.into_iter().find(|(name, _)| judge::culprit(&states) == Some(name.as_str())).map(|(_, it)| it);
             let (pipeline, permits) = (Arc::clone(&self.pipeline), Arc::clone(&self.permits));
             let task = roll_back(pipeline, permits, context.clone(), head.clone(), rollout.to, reason, culprit);
             rollout.rollback = Some(self.rollbacks.spawn(task));
@@ -229,11 +235,10 @@ impl Loop for Revisions {
     }
 }
 
-/// A revision's first message and its warnings, which `barque apply --wait` finds by their prefix.
-fn healthy_message(snapshot: &Snapshot, head: &Release, warnings: Vec<String>) -> Result<String, DecodeError> {
-    let warnings = stale_configuration(snapshot, head)?.into_iter().chain(warnings).take(MAX_WARNINGS);
+/// A revision's first message and its warnings, which the command of 0.4.0 finds by their prefix.
+fn healthy_message(head: &Release, warnings: &[String]) -> String {
     let first = (!head.message.is_empty()).then(|| head.message.clone());
-    Ok(first.into_iter().chain(warnings.map(|it| format!("warning: {it}"))).collect::<Vec<_>>().join("; "))
+    first.into_iter().chain(warnings.iter().map(|it| format!("warning: {it}"))).collect::<Vec<_>>().join("; ")
 }
 
 /// The precondition that a revision is still progressing, unless it no longer is.
@@ -244,11 +249,21 @@ fn still_progressing(context: &DutyContext, head: &Release) -> Result<Option<Pre
     Ok(is_progressing.then(|| Precondition::Revision(head.key(), record.revision())))
 }
 
+async fn fail(context: &DutyContext, head: &Release, message: String) -> Result<(), StoreError> {
+    settle(context, head, Phase::Failed, message, &RevisionDetails::default()).await
+}
+
 /// Ends a revision's watch, unless a newer revision has done so.
-async fn settle(context: &DutyContext, head: &Release, phase: Phase, message: String) -> Result<(), StoreError> {
+async fn settle(
+    context: &DutyContext,
+    head: &Release,
+    phase: Phase,
+    message: String,
+    details: &RevisionDetails,
+) -> Result<(), StoreError> {
     let Some(unchanged) = still_progressing(context, head)? else { return Ok(()) };
     let settled = Release { phase, message, ..head.clone() };
-    if context.commit(vec![unchanged], vec![settled.put()]).await? {
+    if context.commit(vec![unchanged], vec![settled.put_with(details)]).await? {
         let Release { namespace, name, revision, message: reason, .. } = settled;
         info!(%namespace, release = %name, revision, ?phase, %reason, "release finished");
     }
@@ -274,7 +289,7 @@ async fn roll_back(
         Some(Err(error)) => {
             warn!(%namespace, %release, revision, %reason, %error, "rollback of a release refused");
             // If this fails, the revision is still progressing, and the next pass tries again.
-            let _ = settle(&context, &head, Phase::Failed, format!("{reason}; rollback refused: {error}")).await;
+            let _ = fail(&context, &head, format!("{reason}; rollback refused: {error}")).await;
             ("RollbackFailed", format!("Revision {revision} of release {release} was not rolled back: {reason}"))
         }
     };

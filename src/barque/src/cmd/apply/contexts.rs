@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn only_a_certain_refusal_counts_as_not_applied() {
         let refused = |code| CallError::Refused { code, message: String::new(), status: Value::Null };
-        let failed = || ApplyError::Release(ReleaseError::Failed { revision: 2, message: String::new() });
+        let failed =
+            || ApplyError::Release(ReleaseError::Failed { revision: 2, message: String::new(), is_preexisting: false });
         for (error, changed, state) in [
             (refused(403).into(), false, State::NotApplied),
             (refused(500).into(), false, State::Unknown),

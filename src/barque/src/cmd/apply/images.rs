@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::{INSPECTED, Image};
+use barque_api::stuck::Stuck;
 use barque_compose::{Images, Inspection};
 use barque_process::errln;
 use futures::StreamExt as _;
@@ -127,16 +128,17 @@ fn outcome(status: &Value, waited: Duration) -> Option<Outcome> {
     if let Some(condition) = conditions.find(|it| it["reason"] == "Unschedulable") {
         return Some(Outcome::Untried(format!("no node with a current agent is available ({})", message(condition))));
     }
+    let stuck = Stuck::of_container(&status["containerStatuses"][0]);
     match waiting["reason"].as_str() {
         Some(INSPECTED) => Some(match serde_json::from_str(&message(waiting)) {
             Ok(image) => Outcome::Described(image),
             Err(error) => Outcome::Untried(format!("the node's response is invalid: {error}")),
         }),
-        Some("ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName") => {
+        _ if stuck.is_some_and(Stuck::is_image) => Some(Outcome::Unreadable(message(waiting))),
+        _ if status["phase"] == "Failed" => Some(Outcome::Untried(message(status))),
+        _ if stuck == Some(Stuck::FailedCreatePodSandBox) && waited >= NODE_TIMEOUT => {
             Some(Outcome::Unreadable(message(waiting)))
         }
-        _ if status["phase"] == "Failed" => Some(Outcome::Untried(message(status))),
-        Some("FailedCreatePodSandBox") if waited >= NODE_TIMEOUT => Some(Outcome::Unreadable(message(waiting))),
         Some(_) => (waited >= PULL_TIMEOUT).then(|| Outcome::Unreadable("the pull has not finished".to_owned())),
         None => (waited >= NODE_TIMEOUT).then(|| Outcome::Untried("no node has responded".to_owned())),
     }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::routes::releases::{Applied, Apply};
+use barque_api::legacy;
 use barque_process::errln;
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::error::ApplyError;
 use super::sources::Manifests;
-use crate::cmd::release::api::{UNWATCHED, dns_label};
+use crate::cmd::release::api::dns_label;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
 
@@ -143,8 +144,7 @@ impl Request<'_> {
             return Ok(response);
         }
         let is_old = matches!(response, Err(CallError::TooOld { code: 400, .. }));
-        let is_unwatched =
-            matches!(&response, Err(CallError::Refused { code: 409, message, .. }) if message.starts_with(UNWATCHED));
+        let is_unwatched = matches!(&response, Err(CallError::Refused { code: 409, status, .. }) if legacy::releases::is_unwatched(status));
         let is_required = self.args.release.is_some() || self.args.prune || self.watch.rollback || self.watch.wait;
         if is_old && matches!(self.args.release, Some((Some(_), _))) {
             return Err(ReleaseError::TooOld.into());
@@ -242,7 +242,7 @@ fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> Ap
             continue;
         };
         if let Some((object, Some(first))) =
-            message.split_once(": duplicate of ").map(|(object, first)| (object, origin(first)))
+            legacy::releases::duplicate(message).map(|(object, first)| (object, origin(first)))
         {
             cluster.note(format!("{file}: {object}: already defined in {first}"));
         } else if message.contains("Apply failed with") {

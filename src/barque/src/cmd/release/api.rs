@@ -10,8 +10,6 @@ use serde_json::Value;
 
 use super::error::ReleaseError;
 
-/// How masters begin a message if the leader is of an earlier version, or has the controller switched off.
-pub const UNWATCHED: &str = "the leader does not watch releases";
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// Of one update, which competes with the controllers' writes.
 const MAX_CONFLICTS: usize = 20;

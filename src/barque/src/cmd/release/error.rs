@@ -40,7 +40,7 @@ pub enum ReleaseError {
     #[error("no response: either all objects were restored or none; see `barque history`")]
     UnknownOutcome,
     #[error("revision {revision} failed and is still in place: {message}")]
-    Failed { revision: u64, message: String },
+    Failed { revision: u64, message: String, is_preexisting: bool },
     #[error("revision {revision} was rolled back: {message}")]
     RolledBack { revision: u64, message: String },
     #[error("revision {revision} was rolled back ({message}), but the rollback is not healthy")]

@@ -44,12 +44,9 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     let (remote, revisions) = (&cluster.remote, &history.body.items);
     // The same command has left hooks unfinished.
     if let Some(head) = revisions.last().filter(|head| head.undoes.is_some() && !args.dry_run)
-        && args.to.is_none_or(|to| head.message == format!("rollback to revision {to}"))
-        && Summary::read(remote, &head.id)
-            .await?
-            .runs()
-            .iter()
-            .any(|run| run.phase == "post-rollback" && run.is_unfinished())
+        && let summary = Summary::read(remote, &head.id).await?
+        && args.to.is_none_or(|to| summary.details().returns_to == Some(to))
+        && summary.runs().iter().any(|run| run.phase == "post-rollback" && run.is_unfinished())
     {
         let hooks = Stored::open(remote, &head.id, "rollback", args.hooks).await?;
         return finish(&cluster, &hooks, &head.id, args.wait).await;
@@ -84,8 +81,7 @@ pub async fn until_in_place(
         return Ok(None);
     }
     let Err(error) = wait::until_healthy(cluster, id).await else { return Ok(None) };
-    let stays = matches!(&error, ReleaseError::Failed { message, .. } if message.ends_with("; going back one revision would not fix that"));
-    if stays { Ok(Some(error)) } else { Err(error) }
+    if matches!(error, ReleaseError::Failed { is_preexisting: true, .. }) { Ok(Some(error)) } else { Err(error) }
 }
 
 async fn finish(cluster: &Cluster, hooks: &Stored<'_>, id: &RevisionId, waits: bool) -> Result<(), ReleaseError> {

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
 use barque_admin::routes::releases::{GetRevision, Phase, Revision, RevisionId};
+use barque_api::manifest::RevisionDetails;
 use barque_process::errors::chain;
+use serde::Deserialize as _;
 
-use super::api::UNWATCHED;
 use super::cluster::Cluster;
 use super::error::ReleaseError;
+use super::hooks::stored::Summary;
 use super::poll::Poll;
 
 const ONE_ROUND: Options<'static> = Options::new(Duration::from_secs(15), Duration::ZERO);
@@ -21,34 +23,36 @@ const GRACE: Duration = Duration::from_mins(6);
 
 /// Succeeds if the revision becomes healthy. If it is rolled back, waits for that rollout too.
 pub async fn until_healthy(cluster: &Cluster, id: &RevisionId) -> Result<Revision, ReleaseError> {
-    let decided = until_decided(cluster, id).await?;
+    let (decided, details) = until_decided(cluster, id).await?;
     if decided.phase != Phase::RolledBack {
-        return verdict(cluster, decided);
+        return verdict(cluster, decided, &details);
     }
     let (revision, message) = (id.revision, decided.message);
     cluster.note(format!("Rolling back revision {revision}: {message}"));
     let undo = until_decided(cluster, &RevisionId { revision: revision + 1, ..id.clone() }).await;
-    let kept: BTreeSet<&String> = decided.kept.iter().chain(undo.iter().flat_map(|undo| &undo.kept)).collect();
+    let kept: BTreeSet<&String> = decided.kept.iter().chain(undo.iter().flat_map(|(undo, _)| &undo.kept)).collect();
     for object in kept {
         cluster.note(format!("Kept {object}"));
     }
-    Err(match undo.and_then(|undo| verdict(cluster, undo)) {
+    Err(match undo.and_then(|(undo, details)| verdict(cluster, undo, &details)) {
         Ok(_) => ReleaseError::RolledBack { revision, message },
         Err(error) => ReleaseError::UnhealthyRollback { revision, message, source: Box::new(error) },
     })
 }
 
-fn verdict(cluster: &Cluster, decided: Revision) -> Result<Revision, ReleaseError> {
+fn verdict(cluster: &Cluster, decided: Revision, details: &RevisionDetails) -> Result<Revision, ReleaseError> {
     let revision = decided.id.revision;
     match decided.phase {
         Phase::Healthy => {
-            for warning in decided.message.split("; ").filter_map(|part| part.strip_prefix("warning: ")) {
+            for warning in &details.warnings {
                 cluster.note(format!("Warning: {warning}"));
             }
             cluster.note(format!("Revision {revision} is healthy."));
             Ok(decided)
         }
-        Phase::Failed => Err(ReleaseError::Failed { revision, message: decided.message }),
+        Phase::Failed => {
+            Err(ReleaseError::Failed { revision, message: decided.message, is_preexisting: details.is_preexisting })
+        }
         Phase::RolledBack => Err(ReleaseError::RolledBack { revision, message: decided.message }),
         Phase::Superseded => Err(ReleaseError::Superseded { revision }),
         Phase::Progressing => Err(ReleaseError::GaveUp { revision }),
@@ -56,16 +60,20 @@ fn verdict(cluster: &Cluster, decided: Revision) -> Result<Revision, ReleaseErro
 }
 
 /// Prints each line of progress when it changes, and rides out failures of masters.
-async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<Revision, ReleaseError> {
+async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, RevisionDetails), ReleaseError> {
     let (mut poll, mut unwatched) = (Poll::new(GRACE), 0_usize);
     while poll.again().await {
         let request = GetRevision { namespace: id.namespace.clone(), name: id.name.clone(), revision: id.revision };
-        let lines = match cluster.remote.call_with(request, ONE_ROUND).await.map(|reply| reply.body) {
-            Ok(revision) if revision.phase != Phase::Progressing => return Ok(revision),
-            Ok(revision) => {
+        let lines = match cluster.remote.call_with(request, ONE_ROUND).await {
+            Ok(reply) => {
+                let summary = Summary::deserialize(&reply.json).map_err(|error| cluster.remote.malformed(error))?;
+                let (revision, details) = (reply.body, summary.details());
+                if revision.phase != Phase::Progressing {
+                    return Ok((revision, details));
+                }
                 let own = revision.policy.timeout_seconds.saturating_add(revision.policy.stable_seconds);
                 poll.timeout = GRACE.saturating_add(Duration::from_secs(own));
-                unwatched = if revision.message.starts_with(UNWATCHED) { unwatched + 1 } else { 0 };
+                unwatched = if details.is_unwatched { unwatched + 1 } else { 0 };
                 let mut lines = progress(&revision);
                 lines.extend((unwatched >= UNWATCHED_POLLS).then(|| format!("Warning: {}", revision.message)));
                 lines

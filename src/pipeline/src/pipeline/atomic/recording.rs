@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use barque_api::hooks::{Hooks, Outcome};
+use barque_api::manifest::RevisionDetails;
 use barque_api::{Object, Reason, StatusError, crd, managed, manifest};
 use barque_store::{Key, Op, Precondition, RememberedOutcome, RequestId, Snapshot};
 use serde_json::json;
@@ -65,7 +66,9 @@ pub struct Intent {
 /// What only a rollback records.
 #[derive(Debug)]
 pub(super) struct Undoing {
-    /// The members of the revision that it returns to.
+    /// The revision that it returns to.
+    pub to: u64,
+    /// The members of that revision.
     pub members: Vec<Member>,
     /// For the message of the revision that is undone.
     pub reason: String,
@@ -159,8 +162,11 @@ impl Pipeline {
         let mut heads = releases::all_heads(&snapshot)?;
         let identity = identify(asked, &keys, &heads);
         // A part of a release may have some of its hooks, which are no members.
-        for head in heads.iter_mut().filter(|head| asked.is_default && head.message != "removal") {
+        for head in heads.iter_mut().filter(|_| asked.is_default) {
             let Some(hooks) = head.hooks(&snapshot)? else { continue };
+            if head.details(&snapshot)?.is_removal {
+                continue;
+            }
             let found = resolve(&hooks.objects, &hooks.namespace, &self.registry(), &snapshot);
             head.objects.extend(found.iter().flatten().map(|address| Member {
                 storage: address.key.resource.to_string(),
@@ -190,7 +196,7 @@ impl Pipeline {
             return Err(StatusError::new(Reason::NotFound, format!("namespace {namespace:?} has no release {name:?}")));
         };
         let earlier = head.hooks(&snapshot)?.unwrap_or_default();
-        let hooks = if head.message == "removal" {
+        let hooks = if head.details(&snapshot)?.is_removal {
             hooks::continued(earlier)
         } else {
             hooks::inherited(earlier, "post-delete", latest + 1, Outcome::Pending)
@@ -316,7 +322,7 @@ impl Pipeline {
                 .push("your credential expires before the timeout; a failure after that is not rolled back".to_owned());
         }
         if recorded.created {
-            handover.stage(stage);
+            handover.stage(stage)?;
             recorded.warnings.extend(handover.warnings);
         }
         let is_early = |item: &&Item| {
@@ -410,6 +416,8 @@ fn stage_revision(
             return Ok(Recorded { release: Some(head), created: false, warnings });
         }
         preconditions.extend(stage.base.get(&head.key()).map(|old| Precondition::Revision(head.key(), old.revision())));
+        let keeps_message = intent.undoing.is_none() && !is_open(&head);
+        let details = if keeps_message { head.details(&stage.base)? } else { RevisionDetails::default() };
         if let Some(undoing) = &intent.undoing {
             head.phase = Phase::RolledBack;
             head.message.clone_from(&undoing.reason);
@@ -424,12 +432,14 @@ fn stage_revision(
             head.phase = Phase::Superseded;
             head.message = format!("superseded by revision {}", release.revision);
         }
-        ops.push(head.put());
+        ops.push(head.put_with(&details));
     }
     ops.extend(release.put_hooks(&next));
 
+    let mut details = RevisionDetails::default();
+    (details.is_removal, details.returns_to) = (intent.is_removal, intent.undoing.as_ref().map(|it| it.to));
     let size = |op: &Op| if let Op::Put(_, draft) = op { draft.len() } else { 0 };
-    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put());
+    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put_with(&details));
     let too_large = |what: &str| {
         let why = format!("with {what}, the objects take more than {MAX_STORED_BYTES} bytes; split the release");
         StatusError::new(Reason::RequestEntityTooLarge, why)
@@ -439,7 +449,7 @@ fn stage_revision(
     }
     let make_room = |ops: &[Op], release: &Release, copies: Option<&Op>| {
         let mut after = Snapshot::clone(&stage.base);
-        ops.iter().chain(copies).chain([&release.put()]).for_each(|op| after.stage(op));
+        ops.iter().chain(copies).chain([&release.put_with(&details)]).for_each(|op| after.stage(op));
         retention::make_room(&after, &release.namespace_uid)
     };
     let mut copies = (!contents.is_empty()).then(|| release.put_contents(contents));
@@ -464,7 +474,7 @@ fn stage_revision(
     ops.extend(copies);
     ops.extend(room.expired.into_iter().map(Op::Delete));
     // Last, where `Pipeline::recorded` looks for it.
-    ops.push(release.put());
+    ops.push(release.put_with(&details));
     stage.preconditions.extend(preconditions);
     stage.ops.extend(ops);
     Ok(Recorded { release: Some(release), created: true, warnings })

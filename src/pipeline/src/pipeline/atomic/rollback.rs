@@ -71,7 +71,7 @@ impl Pipeline {
             field_manager: head.field_manager.clone(),
             policy: Policy { rollback: false, ..head.policy },
             based_on: Some(latest),
-            undoing: Some(Undoing { members, reason }),
+            undoing: Some(Undoing { to, members, reason }),
             message: format!("rollback to revision {to}"),
             ..Intent::default()
         };

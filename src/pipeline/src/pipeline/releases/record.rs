@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use barque_api::legacy;
+use barque_api::manifest::RevisionDetails;
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Key, ObjectName, Op, Record, Snapshot};
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,7 @@ use crate::auth::User;
 use crate::auth::proof::Proof;
 
 const REVISIONS: Table<Release> = Table::new(registry::RELEASES);
+const DETAILED: Table<Detailed> = Table::new(registry::RELEASES);
 const CHANGES: Table<Vec<Changed>> = Table::new(registry::RELEASE_CONTENTS);
 /// The internal resource of [`Release`] records.
 pub const RELEASES: &str = REVISIONS.resource();
@@ -61,6 +64,14 @@ pub struct Release {
     pub kept: Vec<String>,
     /// The objects that it pruned.
     pub pruned: Vec<String>,
+}
+
+/// The whole record of a revision. Masters up to 0.4.0 write and rewrite it without `details`.
+#[derive(Serialize, Deserialize)]
+struct Detailed {
+    #[serde(flatten)]
+    release: Release,
+    details: Option<RevisionDetails>,
 }
 
 /// Who applied a revision: a stored [`User`].
@@ -209,7 +220,23 @@ impl Release {
         REVISIONS.decode(record)
     }
 
-    /// The operation that stores it.
+    /// The details in a record of [`RELEASES`].
+    pub fn decode_details(record: &Record) -> Result<RevisionDetails, DecodeError> {
+        let Detailed { release, details } = DETAILED.decode(record)?;
+        Ok(details.unwrap_or_else(|| legacy::releases::details(&release.message)))
+    }
+
+    /// Its details, in the snapshot that it was read from.
+    pub fn details(&self, snapshot: &Snapshot) -> Result<RevisionDetails, DecodeError> {
+        snapshot.get(&self.key()).map_or_else(|| Ok(RevisionDetails::default()), |record| Self::decode_details(record))
+    }
+
+    /// The operation that stores it with its details.
+    pub fn put_with(&self, details: &RevisionDetails) -> Op {
+        DETAILED.put(&self.record_name(), &Detailed { release: self.clone(), details: Some(details.clone()) })
+    }
+
+    /// The operation that stores it without details.
     pub fn put(&self) -> Op {
         REVISIONS.put(&self.record_name(), self)
     }
@@ -314,6 +341,17 @@ pub fn changes(snapshot: &Snapshot, revisions: &[Release]) -> Result<BTreeMap<Ke
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_message_counts_only_where_no_details_are_stored() {
+        let (release, mut snapshot) =
+            (Release { message: "removal".to_owned(), ..Release::default() }, Snapshot::default());
+        for (op, is_removal) in [(release.put(), true), (release.put_with(&RevisionDetails::default()), false)] {
+            snapshot.stage(&op);
+            assert_eq!(release.details(&snapshot).unwrap().is_removal, is_removal);
+            assert_eq!(Release::decode(snapshot.get(&release.key()).unwrap()).unwrap(), release);
+        }
+    }
 
     #[test]
     fn only_armed_revisions_that_were_never_decided_fall_with_the_newest() {

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use barque_api::manifest::CAUSE_UNWATCHED;
+use barque_api::status::Cause;
 use barque_api::{Reason, StatusError};
 use barque_store::tables::{Table, registry};
 use barque_store::{Op, Snapshot, Store, Term};
@@ -64,7 +66,10 @@ impl Pipeline {
         match watched {
             Ok(true) => Ok(()),
             Err(_) if now.leader.is_some() && now.term == before.term => {
-                Err(StatusError::new(Reason::Conflict, format!("{UNWATCHED}; nothing was changed")))
+                let cause =
+                    Cause { reason: CAUSE_UNWATCHED.to_owned(), message: UNWATCHED.to_owned(), field: String::new() };
+                let error = StatusError::new(Reason::Conflict, format!("{UNWATCHED}; nothing was changed"));
+                Err(StatusError { causes: vec![cause], ..error })
             }
             _ => Err(StatusError::new(Reason::ServiceUnavailable, "a leader is being elected; nothing was changed")),
         }

@@ -7,6 +7,8 @@ use barque_admin::remote::Remote;
 use barque_admin::routes::Route as _;
 use barque_admin::routes::releases::{GetHooks, GetRevision, Policy, RevisionId};
 use barque_api::hooks::{Hooks, Outcome, Run, accompanies};
+use barque_api::legacy;
+use barque_api::manifest::RevisionDetails;
 use barque_process::errln;
 use clap::ValueEnum;
 use serde::Deserialize;
@@ -15,7 +17,7 @@ use super::client::Client;
 use super::error::HookError;
 use super::run::{Runner, report, stamped};
 
-/// What hooks need to know of a revision.
+/// What hooks and `--wait` need to know of a revision.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Summary {
@@ -25,6 +27,7 @@ pub struct Summary {
     field_manager: String,
     policy: Policy,
     message: String,
+    details: Option<RevisionDetails>,
     undoes: Option<u64>,
 }
 
@@ -44,6 +47,10 @@ impl Summary {
         Self::deserialize(&reply.json).map_err(|error| remote.malformed(error))
     }
 
+    pub fn details(&self) -> RevisionDetails {
+        self.details.clone().unwrap_or_else(|| legacy::releases::details(&self.message))
+    }
+
     pub fn runs(&self) -> &[Run] {
         self.hooks.as_deref().unwrap_or_default()
     }
@@ -51,7 +58,7 @@ impl Summary {
     /// False after a removal, or the rollback of an install. A release may consist of hooks alone.
     pub fn is_installed(&self) -> bool {
         self.objects.iter().any(|member| member.applied)
-            || (self.hooks.is_some() && self.undoes.is_none() && self.message != "removal")
+            || (self.hooks.is_some() && self.undoes.is_none() && !self.details().is_removal)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
 use barque_runtime::Outline;
 use barque_store::{Record, Snapshot};
@@ -14,7 +15,6 @@ const MAX_RESTARTS: i64 = 2;
 const START_GRACE_SECONDS: i64 = 20;
 /// The most characters of a message that are quoted. The text is stored in a release.
 const MAX_MESSAGE_CHARS: usize = 300;
-const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 pub(super) struct Pod {
     record: Arc<Record>,
@@ -92,14 +92,12 @@ impl Pod {
             "no" => 0,
             _ => restart.strip_prefix("on-failure:").and_then(|most| most.parse().ok()).unwrap_or(MAX_RESTARTS),
         };
-        let has_failed = |container: &&Value| match waiting(container).text("reason") {
-            "InvalidImageName" => true,
-            "ImagePullBackOff" | "ErrImageNeverPull" | "CreateContainerConfigError" => {
-                now.saturating_sub(started) >= START_GRACE_SECONDS
-            }
+        let has_failed = |container: &&Value| match Stuck::of_container(container) {
+            Some(stuck) if stuck.is_permanent() => true,
+            Some(stuck) if stuck.awaits_input() => now.saturating_sub(started) >= START_GRACE_SECONDS,
             reason => {
                 // Without the annotation, a container that keeps ending with code 0 is in a loop too.
-                let is_looping = reason == CRASH_LOOP && restart.is_empty();
+                let is_looping = reason == Some(Stuck::CrashLoopBackOff) && restart.is_empty();
                 let has_crashed = is_looping || exit_code(container).is_some_and(|code| code != 0);
                 has_crashed && restarts(container) >= allowed_restarts.min(MAX_RESTARTS)
             }
@@ -126,7 +124,8 @@ impl Pod {
     fn describe(&self, container: &Value) -> String {
         let subject = format!("Pod {}, container {}", self.record.key().object.name, container.text("name"));
         let Some(end) = termination(container) else { return format!("{subject}: {}", explain(waiting(container))) };
-        let looping = if waiting(container).text("reason") == CRASH_LOOP { "CrashLoopBackOff: " } else { "" };
+        let looping =
+            if Stuck::of_container(container) == Some(Stuck::CrashLoopBackOff) { "CrashLoopBackOff: " } else { "" };
         let (reason, code) = (end.text("reason"), end.int("exitCode").unwrap_or(0));
         format!("{subject}: {looping}exit code {code} ({reason}), restarts: {}", restarts(container))
     }
@@ -149,7 +148,7 @@ fn waiting(container: &Value) -> &Value {
 
 /// How a container has ended, if it has not been started again.
 fn termination(container: &Value) -> Option<&Value> {
-    let field = if waiting(container).text("reason") == CRASH_LOOP { "lastState" } else { "state" };
+    let field = if Stuck::of_container(container) == Some(Stuck::CrashLoopBackOff) { "lastState" } else { "state" };
     container.at(field).given("terminated")
 }
 

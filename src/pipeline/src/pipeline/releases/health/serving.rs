@@ -19,6 +19,8 @@ pub struct Unserved {
     pub problems: Vec<(String, Health)>,
     /// What may be intended, or is not Barque's to serve.
     pub warnings: Vec<String>,
+    /// Those of the problems that are the cluster's.
+    outages: Vec<(String, Health)>,
 }
 
 const CRON_JOBS: &str = "cronjobs.batch";
@@ -27,8 +29,7 @@ const ADDON_DOWN: &str = "the ingress add-on does not serve; see `barque cluster
 impl Unserved {
     /// Takes out the problems that a rollback would fix, given what `earlier` specs would leave unserved.
     pub fn take_new(&mut self, earlier: &Self) -> Vec<(String, Health)> {
-        let is_clusters = |health: &Health| matches!(health, Health::Waiting(why) if why == ADDON_DOWN);
-        self.problems.extract_if(.., |it| !is_clusters(&it.1) && !earlier.problems.contains(it)).collect()
+        self.problems.extract_if(.., |it| !self.outages.contains(it) && !earlier.problems.contains(it)).collect()
     }
 }
 
@@ -36,6 +37,8 @@ enum Flaw {
     Warning(String),
     /// A controller may still fix it.
     Waiting(String),
+    /// As `Waiting`, but no revision can fix it.
+    Outage(String),
     Failed(String),
 }
 
@@ -56,6 +59,11 @@ pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts, 
             match flaw {
                 Flaw::Warning(why) => found.warnings.push(format!("{}: {why}", member.display)),
                 Flaw::Waiting(why) => found.problems.push((member.display.clone(), Health::Waiting(why))),
+                Flaw::Outage(why) => {
+                    let problem = (member.display.clone(), Health::Waiting(why));
+                    found.outages.push(problem.clone());
+                    found.problems.push(problem);
+                }
                 Flaw::Failed(why) => found.problems.push((member.display.clone(), Health::Failed(why))),
             }
         }
@@ -230,7 +238,7 @@ impl Scope<'_> {
         let addon = ports::addon(self.snapshot).zip(self.forecasts.get(&ObjectName::new(ADDON.0, ADDON.1)));
         match addon.filter(|_| is_ours) {
             Some((deployment, service)) if !is_available(deployment) || !service.is_served => {
-                Some(Flaw::Waiting(ADDON_DOWN.to_owned()))
+                Some(Flaw::Outage(ADDON_DOWN.to_owned()))
             }
             _ if has_address(ingress) => None,
             Some(_) => Some(Flaw::Waiting("it has no address yet".to_owned())),
