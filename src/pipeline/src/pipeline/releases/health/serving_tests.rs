@@ -121,6 +121,7 @@ fn an_ingress_needs_its_backends_and_a_running_addon() {
         Scene::service(json!({"ports": [{"port": 80}]})).with(INGRESSES, "site", ingress)
     };
     scene("wbe", 80, json!([{}])).check("waits: the Service wbe does not exist");
+    Scene { is_lenient: true, ..scene("api", 80, json!([{}])) }.check("warns: site: the Service api does not exist");
     scene("web", 81, json!([{}])).check("fails: the Service web has no port 81");
     scene("web", 80, json!([])).check("warns: site: it has no address");
     scene("web", 80, json!([])).with_addon(1).check("waits: it has no address yet");
