@@ -20,6 +20,8 @@ pub fn runs_first(object: &Value) -> bool {
     annotations[RUN_FIRST] == "true" || hooks.any(|hook| matches!(hook.trim(), "pre-install" | "pre-upgrade"))
 }
 
+/// Annotation of a Compose service's workload: later applies pin the project too.
+pub const PINNED: &str = "barque.dev/pinned-images";
 /// The `reason` of a refusal's cause while the leader does not watch releases.
 pub const CAUSE_UNWATCHED: &str = "ReleasesUnwatched";
 

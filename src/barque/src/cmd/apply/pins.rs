@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use barque_admin::images::{Resolution, TagQuery, TagSource};
 use barque_api::hooks::{is_hook, name};
-use barque_api::manifest::runs_first;
+use barque_api::manifest::{PINNED, runs_first};
 use barque_api::validation::Fields as _;
 use serde_json::{Value, json};
 
 use super::containers;
 use super::error::ApplyError;
 use super::tags::{Key, Lookup, pin_of, tag};
-use crate::cmd::release::PINNED;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::inputs::namespace_of;
 

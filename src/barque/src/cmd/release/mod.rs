@@ -18,6 +18,3 @@ pub mod run;
 pub mod streams;
 mod terminal;
 pub mod wait;
-
-/// Annotation of a Compose service's workload: later applies pin the project too.
-pub const PINNED: &str = "barque.dev/pinned-images";

@@ -1,12 +1,12 @@
 //! `barque ps`.
 
 use barque_admin::routes::releases::{Phase, RevisionId};
+use barque_api::manifest::PINNED;
 use barque_api::names::image_tag;
 use barque_process::{errln, out};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::PINNED;
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, list, selects, text, title};
 use crate::cmd::cluster::members::table;

@@ -20,7 +20,7 @@ use crate::pipeline::releases::health::{Health, JOBS, health, is_available};
 use crate::pipeline::releases::identity::{Asked, Identity, identify, label};
 use crate::pipeline::releases::protect::{Protected, against_removing, is_lasting};
 use crate::pipeline::releases::{
-    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, hooks, retention, revert,
+    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, hooks, images, retention, revert,
 };
 use crate::pipeline::{Pipeline, RequestContext};
 
@@ -61,6 +61,8 @@ pub struct Intent {
     pub(super) hooks: Hooks,
     /// The objects of an apply's hooks. They are no members, even if they were.
     pub(super) hook_keys: HashSet<Key>,
+    /// See [`Intent::protect_images`].
+    pub(super) protects_images: bool,
 }
 
 /// What only a rollback records.
@@ -108,6 +110,11 @@ impl Intent {
     pub fn set_hooks(&mut self, hooks: Hooks, items: &[Item]) {
         self.hooks = hooks;
         self.hook_keys = addresses(items).map(|address| address.key.clone()).collect();
+    }
+
+    /// Says that the request is from a command that may know neither pins nor shipped images.
+    pub fn protect_images(&mut self) {
+        self.protects_images = true;
     }
 
     /// Leaves an object alone without an item.
@@ -267,6 +274,7 @@ impl Pipeline {
         }
         let contents: Vec<Changed> =
             items.iter().filter_map(|item| changed(item, stage, &intent.field_manager)).collect();
+        let lost_images = if intent.protects_images { images::check(&contents)? } else { Vec::new() };
         let handover = handover(items, &contents, intent, head.as_ref(), stage, request.force)?;
         if let Some(why) = &intent.ambiguity {
             return intent.unrecorded(StatusError::new(Reason::Conflict, why.clone()));
@@ -313,6 +321,7 @@ impl Pipeline {
         }
         let end = release.created.saturating_add_unsigned(intent.policy.timeout_seconds + intent.policy.stable_seconds);
         let mut recorded = stage_revision(intent, head, release, &contents, stage)?;
+        recorded.warnings.extend(lost_images);
         if intent.policy.rollback
             && self.isolates_namespaces()
             && intent.proof.as_ref().is_some_and(|it| it.expires_before(end))

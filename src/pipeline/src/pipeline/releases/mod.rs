@@ -8,6 +8,7 @@ mod access;
 pub mod health;
 pub(super) mod hooks;
 pub(super) mod identity;
+pub(super) mod images;
 pub(super) mod needs;
 pub(super) mod protect;
 mod record;
