@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_api::Object;
 use barque_api::hooks::{self, Run, accompanies, entries, is_hook, name};
-use barque_api::manifest::runs_first;
+use barque_api::manifest::{RUN_FIRST, runs_first};
 use barque_process::err;
 use barque_process::errors::chain;
 use barque_server::references;
@@ -26,7 +26,7 @@ use crate::cmd::release::hooks::inputs::{self, Content, as_started, id};
 use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, is_task, state};
 use crate::cmd::release::hooks::run::{Runner, stamped};
 use crate::cmd::release::hooks::stored::{self, Summary};
-use crate::cmd::release::hooks::trial;
+use crate::cmd::release::hooks::{former, trial};
 use crate::cmd::release::{api, rollback, wait};
 
 /// Only in dry runs, where it shows in the diff.
@@ -204,6 +204,35 @@ impl First<'_> {
         Request { dry_run: true, ..self.request }.send(self.cluster, &plan.manifests()).await
     }
 
+    /// The files with their [`former`] hooks converted, if they have any.
+    async fn with_former_hooks(&self, preview: &Applied) -> Result<Option<Manifests>, ApplyError> {
+        let is_pre_hook = |object: &Value| is_hook(object) && runs_first(object) && object["kind"] != "Pod";
+        let Some(recorded) = preview.release.as_ref().filter(|_| self.manifests.objects.iter().any(is_pre_hook)) else {
+            return Ok(None);
+        };
+        let head = RevisionId { revision: recorded.id.revision - u64::from(recorded.created), ..recorded.id.clone() };
+        let summary = Summary::read(&self.cluster.remote, &head).await?;
+        if summary.strict != Some(false) {
+            return Ok(None);
+        }
+        let mut manifests = self.manifests.clone();
+        for hook in &mut manifests.objects {
+            let title = name(hook);
+            if is_pre_hook(hook)
+                && self.manifests.objects.iter().filter(|it| name(it) == title).count() == 1
+                && summary.objects.iter().any(|member| member.display == title)
+                && self.client().live(hook).await?.is_some_and(|live| former::was_hook(&live))
+            {
+                former::convert(hook);
+                self.cluster.note(format!(
+                    "Note: as under 0.3.0, the hook {title} is skipped unless it has changed itself. \
+                     With releases.strict it follows Helm's phases."
+                ));
+            }
+        }
+        Ok((manifests.objects != self.manifests.objects).then_some(manifests))
+    }
+
     /// Adds the runs that are due, and returns the runner for those that come first.
     async fn decide(&self, plan: &mut Plan, preview: &Applied) -> Result<Runner<'_>, ApplyError> {
         let (members, namespace, mut runner) = (self.members().objects, self.namespace(), self.runner());
@@ -233,9 +262,10 @@ impl First<'_> {
         let recorded = preview.release.as_ref().ok_or(ApplyError::NoHooks)?;
         let (remote, head) = (&self.cluster.remote, RevisionId { revision: newest, ..recorded.id.clone() });
         let summary = Summary::read(remote, &head).await?;
+        let mut known = Vec::new();
         plan.changes_hooks = match summary.hooks {
             Some(_) => {
-                let known = stored::read(remote, &head).await?.0.objects;
+                known = stored::read(remote, &head).await?.0.objects;
                 // Files that do not name the release may be a part of it.
                 let is_named = self.request.release(self.manifests).rsplit('/').next() == Some(head.name.as_str());
                 plan.hooks.iter().any(|hook| !known.contains(hook)) || (is_named && known.len() != plan.hooks.len())
@@ -254,6 +284,12 @@ impl First<'_> {
             Operation::Repeat
         };
         plan.runs.extend(plan::due(operation, &plan.hooks, summary.runs(), newest + 1));
+        for hook in plan::skipped(&plan.hooks, &known, &plan.runs) {
+            self.cluster.note(format!(
+                "Warning: {hook} is skipped, because it is an install hook and the release is installed. To run it at \
+                 changes, add an upgrade phase to helm.sh/hook, or replace that with {RUN_FIRST}: \"true\""
+            ));
+        }
         self.validate(plan).await?;
         Ok(runner)
     }
@@ -309,6 +345,9 @@ impl First<'_> {
         if !plan.is_plain()
             && let Ok(preview) = self.preview(&mut plan).await?
         {
+            if let Some(manifests) = &self.with_former_hooks(&preview.body).await? {
+                return Box::pin(First { cluster: self.cluster, manifests, request: self.request }.checkable()).await;
+            }
             self.decide(&mut plan, &preview.body).await?;
         }
         Ok(plan)
@@ -324,6 +363,9 @@ impl First<'_> {
             Ok(reply) => reply.body,
             refusal => request::read(refusal, self.cluster, &plan.members)?,
         };
+        if let Some(manifests) = &self.with_former_hooks(&preview).await? {
+            return Box::pin(First { cluster: self.cluster, manifests, request: self.request }.run()).await;
+        }
         let (runner, members) = (self.decide(&mut plan, &preview).await?, self.members().objects);
         let pre: Vec<Run> = plan.runs.iter().filter(|run| run.phase.starts_with("pre-")).cloned().collect();
         if !pre.is_empty() || plan.members.has_first_jobs() {

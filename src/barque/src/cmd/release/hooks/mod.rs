@@ -4,6 +4,7 @@
 
 pub mod client;
 pub mod error;
+pub mod former;
 pub mod inputs;
 pub mod plan;
 pub mod run;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use barque_api::hooks::{Run, entries, has_phase, is_hook, name};
+use barque_api::hooks::{Run, accompanies, entries, has_phase, is_hook, name};
 use barque_api::validation::Fields as _;
 use serde_json::Value;
 
@@ -35,6 +35,14 @@ pub fn due(operation: Operation, hooks: &[Value], earlier: &[Run], revision: u64
         Operation::Upgrade => [all("pre-upgrade"), left("post-install"), all("post-upgrade")].concat(),
         Operation::Repeat => [left("post-install"), left("post-upgrade")].concat(),
     }
+}
+
+/// The install hooks that are not among the `known` ones of the newest revision, and still get none of the `runs`.
+pub fn skipped(hooks: &[Value], known: &[Value], runs: &[Run]) -> Vec<String> {
+    let changed = hooks
+        .iter()
+        .filter(|hook| accompanies(hook, "install") && !accompanies(hook, "upgrade") && !known.contains(hook));
+    changed.map(name).filter(|name| runs.iter().all(|run| run.name != *name)).collect()
 }
 
 /// The hooks for some runs of one phase. What is no task is applied again, because a task may need it.
@@ -142,6 +150,15 @@ mod tests {
             run.outcome = Outcome::Succeeded;
         }
         assert!(shown(Operation::Repeat, &earlier).is_empty());
+    }
+
+    #[test]
+    fn a_changed_install_hook_is_not_skipped_silently() {
+        let hooks = [hook("Pod", "a", "pre-install"), hook("Pod", "b", "pre-install,pre-upgrade")];
+        let runs = |operation| due(operation, &hooks, &[], 2);
+        assert_eq!(skipped(&hooks, &[], &runs(Operation::Upgrade)), ["pod/a"]);
+        assert!(skipped(&hooks, &hooks, &runs(Operation::Upgrade)).is_empty());
+        assert!(skipped(&hooks, &[], &runs(Operation::Install)).is_empty());
     }
 
     #[test]

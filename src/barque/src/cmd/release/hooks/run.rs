@@ -18,7 +18,7 @@ use super::client::Client;
 use super::error::HookError;
 use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
 use super::plan::{self, State, is_deleted, is_task, state};
-use super::trial;
+use super::{former, trial};
 use crate::cmd::release::poll::Poll;
 
 /// How long a task must be idle to be replaced. A Pod's status lags behind its containers.
@@ -228,6 +228,9 @@ impl<'a> Runner<'a> {
         {
             return Ok(true);
         }
+        if former::is_converted(task) {
+            return Ok(false);
+        }
         let (then, copier) = (Inputs::of(live)?, Client { manager: COPIER, ..self.client });
         let named = inputs::named(task, self.client.namespace);
         for (id, input) in self.inputs(task) {
@@ -267,6 +270,9 @@ impl<'a> Runner<'a> {
         if let Some(live) = live {
             if !self.is_outdated(&task, &live).await? {
                 return self.apply(&[as_started(&task, &live, namespace)?]).await;
+            }
+            if !is_hook(&task) && state(&live) == State::Complete {
+                errln!("{}{} runs again: its template, configuration or volume has changed.", self.prefix, name(&task));
             }
             // Two migrations must not overlap.
             if let Some(live) = self.wait(&task, true).await? {

@@ -24,6 +24,8 @@ pub struct Summary {
     /// `None` if it has no record of hooks.
     pub hooks: Option<Vec<Run>>,
     pub objects: Vec<Member>,
+    /// The cluster's `releases.strict`. Masters up to 0.4.0 do not say.
+    pub strict: Option<bool>,
     field_manager: String,
     policy: Policy,
     message: String,
