@@ -33,8 +33,8 @@ export BARQUE_CLIENTS ?= $(HOME)/.cache/barque/clients
 FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
-PREVIOUS := $(HOME)/.cache/barque/previous
 REV := 1d2dea7
+PREVIOUS := $(HOME)/.cache/barque/previous/$(shell git rev-parse --verify --short=7 '$(REV)^{commit}' 2>/dev/null)
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
 COMMANDS := $(HOME)/.cache/barque/commands
@@ -90,11 +90,11 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 # The headings of `make help`, each with its targets in order.
 HELP := Everyday: dev test build install fix lint check help; \
-  More tests: test-all test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-docker-current test-machines test-ceph; \
+  More tests: test-all test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph; \
   Faults and simulation: jepsen game-day simulate scenarios fuzz; \
   Failover drills: drill drill-power drill-distance drill-postgresql drill-docker drill-dev; \
   Compatibility with Kubernetes: conformance commands differential interoperability; \
@@ -196,11 +196,15 @@ test-all: CASES := all
 
 MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address node::namespaces::
 
-# Runs the tests that nextest's arguments (1) select, with further environment variables (2).
-define nextest
+define prepare_nextest
 @$(call need,python3)
 @command -v cargo-nextest >/dev/null || cargo install --locked cargo-nextest@0.9.143
 @mkdir -p $(TIMES) && rm -f $(TIMES)/$@.tsv
+endef
+
+# Runs the tests that nextest's arguments (1) select, with further environment variables (2).
+define nextest
+$(prepare_nextest)
 RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
   BARQUE_DOCKERD=$(HOSTS_DOCKERD) BARQUE_CASES=$(CASES) $(2) \
   sh tests/tools/not-run.sh cargo nextest run $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) $(1)
@@ -228,7 +232,6 @@ endif
 LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter) \
   | test(=ingress::a_drill_measures_requests_while_a_host_is_powered_off) | test(=console::the_console_shows_the_cluster_live)
 
-# `previous` moves its binary out of the target directory, so this one is built after it.
 test-rest: clients previous ## Fetch all tools, build the last release, and run what CI runs after `make test`
 	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not ($(LONG_TESTS))',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
@@ -257,6 +260,18 @@ test-mixed: previous ## Run the tests that mix this version with the last releas
 
 test-upgrade: MIXED_TESTS += operations::upgrade::
 test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
+
+# What CI runs: many commands, on simulated nodes.
+QUICK_RELEASED_TESTS := cli::commands_print_json apply::release_commands:: scheduling::on_simulated_nodes teams::one_command
+
+test-released: previous ## Run the last release's own tests against this version (REV=commit, BARQUE_BIN=file, ARGS="names"; QUICK=1 for CI's)
+ifndef BARQUE_BIN
+	$(call compile,--bin barque)
+endif
+	$(prepare_nextest)
+	RUSTC_WRAPPER=$(TEST_WRAPPER) RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env BARQUE_TEST_TIMES=$(TIMES)/$@.tsv sh tests/tools/not-run.sh \
+	  python3 -B tests/tools/released_tests.py $(PREVIOUS) $(or $(BARQUE_BIN),$(BARQUE)) $(if $(QUICK),$(QUICK_RELEASED_TESTS)) $(ARGS) -- \
+	  $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) --manifest-path $(PREVIOUS)/source/Cargo.toml --test it
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
@@ -306,6 +321,7 @@ rustdoc: packages ## Build the Rust docs, and report the broken links of all cra
 
 check: lint deny rustdoc ## Check formatting, lints, dependencies and docs, and run all tests, also with the last release; changes nothing
 	$(MAKE) test-all
+	$(MAKE) test-released
 
 fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
@@ -410,21 +426,14 @@ drill-postgresql: packages clients ## Power off the primary's host under both ma
 	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BARQUE) dev --dir $(DRILL) --fresh --hosts 3 --disable ingress --base-port 26443 \
 	  --run 'python3 -B tests/tools/machines/postgresql_hosts.py $(BARQUE) --rounds $(or $(ROUNDS),5) $(ARGS)'
 
-# It shares the target directory for the sake of the dependencies. Cargo would take the members of the two
-# workspaces for the same: a wrapper that does nothing keeps them apart, and fresh times keep two revisions apart.
-# The revision gets today's profiles, which end Cargo.toml, so that compiled dependencies are reused. In a debug
-# build its own crates stay unoptimized: it runs in few tests.
+# It shares the build directory for the sake of the dependencies. Its own target directory keeps today's binary in place.
 previous: deps ## Build the version that upgrade tests start from, unless it is there (REV=tag or commit; by default the last release)
-	@git cat-file -e '$(REV)^{commit}' || { echo "$(REV) is not in this clone: fetch the full history, or set REV" >&2; exit 1; }
-	@commit=$$(git rev-parse '$(REV)^{commit}'); \
-	[ -x $(PREVIOUS)/barque ] && grep -qsx $$commit $(PREVIOUS)/commit && exit; \
-	rm -rf $(PREVIOUS)/source $(PREVIOUS)/commit && mkdir -p $(PREVIOUS)/source && \
-	git archive '$(REV)' | tar -x -m -C $(PREVIOUS)/source && \
-	sed -i '/^\[profile\./,$$d' $(PREVIOUS)/source/Cargo.toml && \
-	sed -n '/^barque-.*opt-level = [12],/d; /^barque-chaos\./d; /^\[profile\./,$$p' Cargo.toml >> $(PREVIOUS)/source/Cargo.toml && \
+	@tests/tools/release-source.sh '$(REV)' $(PREVIOUS)
+	@[ -x $(PREVIOUS)/barque ] && exit; \
 	{ grep -A1 '^name = "librocksdb-sys"' $(PREVIOUS)/source/Cargo.lock | grep -qF '"$(ROCKSDB_VERSION)"' || export ROCKSDB_COMPILE=1; } && \
-	RUSTC_WORKSPACE_WRAPPER=/usr/bin/env cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --bin barque && \
-	mv $(BARQUE) $(PREVIOUS)/barque && echo $$commit >$(PREVIOUS)/commit && rm -rf $(PREVIOUS)/source && echo "$(PREVIOUS)/barque is $(REV)"
+	RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env CARGO_BUILD_BUILD_DIR=$(CARGO_TARGET_DIR) \
+	  cargo build $(WORKSPACE) --manifest-path $(PREVIOUS)/source/Cargo.toml --target-dir $(PREVIOUS)/target --bin barque && \
+	mv $(PREVIOUS)/target/$(notdir $(OUT))/barque $(PREVIOUS)/barque && echo "$(PREVIOUS)/barque is $(REV)"
 
 simulate: packages ## Run a cluster in one process under many seeds (SEEDS=1000, or 100..200; ARGS="--workloads")
 	$(call compile,--bin barque-simulate $(if $(findstring --bug,$(ARGS)),--features barque/faults))
