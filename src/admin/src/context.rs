@@ -59,6 +59,21 @@ pub fn client_certificate(kubeconfig: &Path) -> Result<Option<String>, ContextEr
     Ok(Context::load(vec![kubeconfig.to_owned()], None)?.selected.certificate)
 }
 
+pub(crate) fn merge(paths: &[PathBuf]) -> Result<Kubeconfig, ContextError> {
+    let mut merged = Kubeconfig::default();
+    for path in paths {
+        let wrong = |problem: String| invalid(std::slice::from_ref(path), problem);
+        for source in Source::read_all(path).map_err(|error| wrong(error.detail()))? {
+            let mut next: Kubeconfig = source.parse().map_err(|error| wrong(error.detail()))?;
+            barque_kubeconfig::resolve_paths(&mut next, path.parent().unwrap_or(Path::new("")));
+            // kubectl writes an empty name when there is none.
+            next.current_context = next.current_context.filter(|name| !name.is_empty());
+            merged = merged.merge(next).map_err(|error| wrong(error.to_string()))?;
+        }
+    }
+    Ok(merged)
+}
+
 /// The context that a command uses, and the merged files that it comes from.
 pub(crate) struct Context {
     paths: Vec<PathBuf>,
@@ -72,17 +87,7 @@ impl Context {
         if paths.is_empty() {
             return Err(ContextError::NoKubeconfig);
         }
-        let mut merged = Kubeconfig::default();
-        for path in &paths {
-            let wrong = |problem: String| invalid(std::slice::from_ref(path), problem);
-            for source in Source::read_all(path).map_err(|error| wrong(error.detail()))? {
-                let mut next: Kubeconfig = source.parse().map_err(|error| wrong(error.detail()))?;
-                barque_kubeconfig::resolve_paths(&mut next, path.parent().unwrap_or(Path::new("")));
-                // kubectl writes an empty name when there is none.
-                next.current_context = next.current_context.filter(|name| !name.is_empty());
-                merged = merged.merge(next).map_err(|error| wrong(error.to_string()))?;
-            }
-        }
+        let merged = merge(&paths)?;
         let read = |file: &str| files::read_text(Path::new(file)).map_err(|error| chain(&error));
         let selected =
             barque_kubeconfig::select(&merged, name, read).map_err(|error| invalid(&paths, chain(&error)))?;

@@ -49,6 +49,12 @@ pub struct RemoteArgs {
 }
 
 impl RemoteArgs {
+    /// Whether the kubeconfig can be read, and has no context of this name.
+    pub fn lacks_context(&self, name: &str) -> bool {
+        let paths = context::find(self.kubeconfig.as_deref(), std::env::var_os("KUBECONFIG"));
+        !paths.is_empty() && context::merge(&paths).is_ok_and(|merged| merged.contexts.iter().all(|it| it.name != name))
+    }
+
     /// Reads the kubeconfig that these options name, and warns once of what expires in it.
     pub(crate) fn load(&self) -> Result<Context, ContextError> {
         let paths = context::find(self.kubeconfig.as_deref(), std::env::var_os("KUBECONFIG"));

@@ -252,7 +252,7 @@ impl Transport {
         let response = loop {
             let mut request = Request::builder().method(method.clone()).uri(url.as_str()).header(ACCEPT, "*/*");
             if let Some(key) = idempotency_key {
-                request = request.header("idempotency-key", key);
+                request = request.header("idempotency-key", key).header("barque-version", env!("CARGO_PKG_VERSION"));
             }
             let request = match body {
                 Some((kind, bytes)) => request.header(CONTENT_TYPE, *kind).body(Body::from(bytes.clone()))?,

@@ -183,7 +183,8 @@ impl Pipeline {
         self.strict_releases.get_or_init(|| is_on);
     }
 
-    fn has_strict_releases(&self) -> bool {
+    /// Whether `releases.strict` is on.
+    pub fn has_strict_releases(&self) -> bool {
         self.strict_releases.get() == Some(&true)
     }
 

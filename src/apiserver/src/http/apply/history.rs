@@ -36,14 +36,17 @@ impl Api {
             {
                 continue;
             }
-            let mut item = summary(release);
+            let (mut item, mut details) = (summary(release), release.details(&snapshot)?);
             if let Some(hooks) = release.hooks(&snapshot)? {
                 item["hooks"] = json!(hooks.runs);
             }
             if release.phase == Phase::Progressing && !self.pipeline.watches_releases() {
                 item["message"] = json!(UNWATCHED);
+                details.is_unwatched = true;
             }
             if wanted.is_some() {
+                item["details"] = json!(details);
+                item["strict"] = json!(self.pipeline.has_strict_releases());
                 item["workloads"] = json!(workloads(&self.pipeline, &snapshot, release));
                 item["objects"] = json!(release.objects);
                 if switch(&call.query, "changes")? {

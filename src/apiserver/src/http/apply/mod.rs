@@ -4,6 +4,7 @@
 //! authorized and audited as if it were applied alone.
 
 mod changes;
+pub(super) mod command;
 mod history;
 mod hooks;
 mod options;
@@ -65,6 +66,7 @@ const SUMMARIZED_ERRORS: usize = 10;
 pub(super) struct Caller {
     pub request: audit::Request,
     pub proof: Proof,
+    pub may_predate_images: bool,
 }
 
 pub(super) fn is_apply(route: &Route) -> bool {
@@ -134,6 +136,9 @@ impl Api {
             let proof = caller.proof.clone().acting_as(&caller.request.user, impersonate::wanted(&call.headers)?);
             let intent = intent.insert(self.pipeline.intent(&request, &items, asked, policy, waits)?.proven_by(proof));
             intent.set_hooks(hooks, &items.split_off(members));
+            if caller.may_predate_images {
+                intent.protect_images();
+            }
             if prune {
                 self.pipeline.prune(&request, &mut items, intent).await?;
             }

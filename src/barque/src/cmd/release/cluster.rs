@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 
-use barque_admin::context::ContextError;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_process::errln;
 
@@ -34,7 +33,7 @@ impl Cluster {
     /// The clusters of `--context a,b,c`; at least one. If a context has that whole name, it is the only one.
     pub fn open_all(args: &RemoteArgs) -> Result<Vec<Self>, ContextsError> {
         let list = match (Self::open(args), args.context.as_deref()) {
-            (Err(error), Some(list)) if list.contains(',') && is_unknown_context(&error) => list,
+            (Err(_), Some(list)) if list.contains(',') && args.lacks_context(list) => list,
             (single, _) => return Ok(vec![single?]),
         };
         if args.server.is_some() {
@@ -73,11 +72,6 @@ impl Cluster {
         // Only a NUL cannot be quoted, and no argument holds one.
         shlex::try_join(words).unwrap_or_default()
     }
-}
-
-fn is_unknown_context(error: &RemoteError) -> bool {
-    matches!(error, RemoteError::Kubeconfig(ContextError::Invalid { problem, .. })
-        if problem.starts_with("it has no context "))
 }
 
 #[cfg(test)]
