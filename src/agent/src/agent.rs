@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{machine, names};
-use barque_settings::extensions::AgentExtensions;
+use barque_node::NodeConfig;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use barque_upgrade::rpc::UpgradeService;
@@ -62,31 +62,21 @@ impl Agent {
     /// # Errors
     /// When the agent cannot work at all: wrong options, no container engine,
     /// unreadable certificates, an address that is taken.
-    pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), AgentError> {
-        Self::run_extended(options, AgentExtensions::default(), shutdown).await
-    }
-
-    /// As [`Agent::run`], with the options that [`Options`] lacks.
-    pub async fn run_extended(
-        options: Options,
-        extensions: AgentExtensions,
-        shutdown: CancellationToken,
-    ) -> Result<(), AgentError> {
-        options.check()?;
-        extensions.check()?;
-        std::fs::create_dir_all(&options.data_dir).map_err(AgentError::file("make", &options.data_dir))?;
+    pub async fn serve(mut config: NodeConfig, shutdown: CancellationToken) -> Result<(), AgentError> {
+        config.check()?;
+        let data_dir = config.options.data_dir.clone();
+        std::fs::create_dir_all(&data_dir).map_err(AgentError::file("make", &data_dir))?;
         // Docker wants absolute paths.
-        let data_dir = options.data_dir.canonicalize().map_err(AgentError::file("find", &options.data_dir))?;
-        let options = Options { data_dir, ..options };
+        config.options.data_dir = data_dir.canonicalize().map_err(AgentError::file("find", &data_dir))?;
         // Whatever ends the agent ends all of its tasks.
         let shutdown = shutdown.child_token();
         let _all = shutdown.clone().drop_guard();
-        let result = match options.runtime.clone() {
-            RuntimeOptions::Docker(docker) => follow_address(&options, &extensions, &docker, &shutdown).await,
-            RuntimeOptions::Simulated(_) if extensions.provider_id.is_some() => {
+        let result = match config.options.runtime.clone() {
+            RuntimeOptions::Docker(docker) => follow_address(&config, &docker, &shutdown).await,
+            RuntimeOptions::Simulated(_) if config.provider_id.is_some() => {
                 Err(AgentError::Options { option: "providerID", problem: "requires the Docker runtime".to_owned() })
             }
-            RuntimeOptions::Simulated(simulated) => run_simulated(&options, simulated, &shutdown).await,
+            RuntimeOptions::Simulated(simulated) => run_simulated(&config.options, simulated, &shutdown).await,
         };
         shutdown.cancel();
         result
@@ -140,16 +130,15 @@ fn fence_after(options: &Options) -> Option<Duration> {
 
 /// Runs the agent, and restarts it when the node's address changes. Containers are adopted, as after any restart.
 async fn follow_address(
-    options: &Options,
-    extensions: &AgentExtensions,
+    config: &NodeConfig,
     docker: &DockerOptions,
     shutdown: &CancellationToken,
 ) -> Result<(), AgentError> {
-    let selector = Selector::new(options);
+    let selector = Selector::new(&config.options);
     let mut address = selector.initial().await;
     while !shutdown.is_cancelled() {
         let (restart, old) = (shutdown.child_token(), address.ip);
-        let mut running = Box::pin(run_docker(options, extensions, docker.clone(), old, &restart));
+        let mut running = Box::pin(run_docker(config, docker.clone(), old, &restart));
         address = tokio::select! {
             result = &mut running => return result,
             changed = selector.changed(address) => changed,
@@ -162,12 +151,12 @@ async fn follow_address(
 }
 
 async fn run_docker(
-    options: &Options,
-    extensions: &AgentExtensions,
+    config: &NodeConfig,
     docker: DockerOptions,
     address: IpAddr,
     shutdown: &CancellationToken,
 ) -> Result<(), AgentError> {
+    let options = &config.options;
     let masters = masters(options);
     // First: the lease of an agent that crashed is running out.
     let keeper = Keeper::start(options, Arc::clone(&masters), shutdown.clone())?;
@@ -202,7 +191,7 @@ async fn run_docker(
         .annotations
         .get_or_insert_default()
         .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
-    object.spec.get_or_insert_default().provider_id.clone_from(&extensions.provider_id);
+    object.spec.get_or_insert_default().provider_id.clone_from(&config.provider_id);
     named_user::offer(&mut object);
     crate::pods::node_volumes::offer_backups(&mut object);
     crate::pods::compose::offer(&mut object);
@@ -232,7 +221,7 @@ async fn run_docker(
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
     runtime.manage_cgroups(options, &info).await?;
-    runtime.mount_namespaces(extensions.mount_namespaces);
+    runtime.mount_namespaces(config.mount_namespaces);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.take_images_from(Arc::clone(&masters), options);
     runtime.encrypt_with(state.key());

@@ -16,6 +16,7 @@ mod agent;
 mod api_client;
 pub mod assignments;
 mod checkpoint;
+mod compat;
 pub mod containers;
 mod csi;
 mod dial;

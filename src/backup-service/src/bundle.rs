@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use barque_backup::Bundle;
+use barque_config::MasterConfig;
 use barque_config::cluster_settings::file_options;
-use barque_config::{Extensions, ServerConfig};
 use barque_master::access;
 use barque_pki::certificates::authority_key;
 use barque_process::errors::chain;
@@ -36,10 +36,10 @@ const OWN_FILES: [&str; 3] =
     ["auth.authorization.configFile", "auth.serviceAccounts.verificationKeys", "scheduler.configFile"];
 
 /// Reads the files anew, because rotations change them while the master runs.
-pub fn collect(config: &ServerConfig, extensions: &Extensions) -> Result<Bundle, FileError> {
+pub fn collect(config: &MasterConfig) -> Result<Bundle, FileError> {
     let read = |path: Option<&Path>| path.map(files::read_text).transpose();
     let front_proxy_ca = config.front_proxy.as_ref().map(|front| front.ca.as_path());
-    let settings = portable(extensions.document(config));
+    let settings = portable(config.document());
     Ok(Bundle {
         ca: files::read_text(&config.tls.ca)?,
         ca_key: read(config.authority_key().as_deref())?,
@@ -102,7 +102,7 @@ mod tests {
             "auth": {"tokenFile": file("tokens"), "serviceAccounts": {"signingKey": file("new"), "verificationKeys": [file("old")]}},
             "backup": {"s3": {"credentialsFile": directory.path().join("missing")}},
         });
-        let bundle = collect(&serde_json::from_value(config).unwrap(), &Extensions::default()).unwrap();
+        let bundle = collect(&serde_json::from_value(config).unwrap()).unwrap();
         let keys = [&bundle.ca_key, &bundle.service_account_key, &bundle.encryption_keys].map(|key| key.as_deref());
         assert_eq!(keys, [Some("ca.key"), Some("new"), Some("keys")]);
         let expected = json!({"/auth/tokenFile": "tokens", "/auth/serviceAccounts/verificationKeys/0": "old"});

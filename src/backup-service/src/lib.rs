@@ -2,6 +2,7 @@
 
 mod basis;
 mod bundle;
+mod compat;
 mod directory;
 mod error;
 pub mod failures;

@@ -7,7 +7,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_api::{Reason, StatusError};
 use barque_backup::{BackupName, Bucket, History, S3Config, Stored};
-use barque_config::{BackupConfig, Extensions, ServerConfig};
+use barque_config::{BackupConfig, MasterConfig};
 use barque_process::errors::chain;
 use barque_process::files::FileError;
 use barque_raft::RaftStore;
@@ -56,12 +56,7 @@ pub struct Backups {
 
 impl Backups {
     /// Its work will run on the current runtime.
-    pub fn new(store: RaftStore, config: &ServerConfig, world: World) -> Arc<Self> {
-        Self::extended(store, config, Extensions::default(), world)
-    }
-
-    /// As [`Backups::new`], for a master with later options, which its backups then hold.
-    pub fn extended(store: RaftStore, config: &ServerConfig, extensions: Extensions, world: World) -> Arc<Self> {
+    pub fn for_master(store: RaftStore, config: &MasterConfig, world: World) -> Arc<Self> {
         let options = config.backups();
         let default = || config.data_dir.join(BackupConfig::DEFAULT_DIRECTORY);
         let directory = Directory {
@@ -73,7 +68,7 @@ impl Backups {
             epoch: store.epoch(),
         };
         Arc::new(Self {
-            source: Source { store, config: Arc::new(config.clone()), extensions, world },
+            source: Source { store, config: Arc::new(config.clone()), world },
             options,
             directory,
             latest: watch::Sender::new(None),

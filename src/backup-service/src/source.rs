@@ -5,7 +5,8 @@ use std::sync::Arc;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_backup::{RecoveryKey, Sealer, stored_keys};
-use barque_config::{Defaults, Extensions, ServerConfig};
+use barque_config::MasterConfig;
+use barque_config::generations::Feature;
 use barque_raft::backup::{Header, Pieces};
 use barque_raft::{RaftStore, Vault};
 use barque_store::{Snapshot, Store, StoreError};
@@ -25,8 +26,7 @@ pub struct Prepared {
 /// What a master makes backups of.
 pub struct Source {
     pub store: RaftStore,
-    pub config: Arc<ServerConfig>,
-    pub extensions: Extensions,
+    pub config: Arc<MasterConfig>,
     pub world: World,
 }
 
@@ -36,7 +36,10 @@ impl Source {
     pub async fn key(&self) -> Result<Option<RecoveryKey>, StoreError> {
         self.store.read_barrier(BARRIER_TIMEOUT).await?;
         let stored = stored_keys::current(&self.store.view().snapshot())?;
-        if stored.is_some() || self.config.defaults < Defaults::V3 || self.config.storage.encryption_keys.is_none() {
+        if stored.is_some()
+            || !Feature::RecoveryKey.is_default_in(self.config.defaults)
+            || self.config.storage.encryption_keys.is_none()
+        {
             return Ok(stored);
         }
         // A cluster that refuses writes still needs backups.
@@ -49,8 +52,7 @@ impl Source {
         let Some(key) = self.key().await? else { return Ok(self.prepare_format_1(now).await?) };
         let header = self.pieces(now).await?.header().clone();
         let config = Arc::clone(&self.config);
-        let extensions = self.extensions.clone();
-        let bundle = tokio::task::spawn_blocking(move || bundle::collect(&config, &extensions)).await??;
+        let bundle = tokio::task::spawn_blocking(move || bundle::collect(&config)).await??;
         let sealer = Sealer::new(&bundle, &key)?;
         let pieces = self.pieces_of(&self.store.view().snapshot(), header, sealer.vault());
         Ok(Prepared { header: pieces.header().clone(), key: Some(key), pieces: Box::new(sealer.wrap(pieces)) })

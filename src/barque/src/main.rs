@@ -52,7 +52,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         Command::Dev(args) => Ok(runtime()?.block_on(dev::run(args))?),
         Command::Server(args) => server::run(&args),
         Command::Agent(args) => {
-            let (config, extensions) = agent::configuration(&args)?;
+            let config = agent::configuration(&args)?;
             if args.check {
                 outln!("ok");
                 return Ok(());
@@ -62,7 +62,7 @@ fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
             barque_upgrade::launch(&config.options.data_dir);
             logging::install(&config.log)?;
             barque_support::enable_doctor(&args.config, !args.set.is_empty() || args.runtime.is_some());
-            Ok(agent::run(runtime()?, config, extensions)?)
+            Ok(agent::run(runtime()?, config)?)
         }
         Command::DnsServer(args) => dns_server::run(&args),
         Command::Watchdog(args) => Ok(watchdog::run(args)?),

@@ -6,15 +6,18 @@
 use std::collections::BTreeMap;
 
 use barque_admin::settings::Failure;
-use barque_config::cluster_settings::{ClusterSettings, LocalCopy, Trial, digests_extended, same_sections};
-use barque_config::{Extensions, ServerConfig};
+use barque_config::cluster_settings::{ClusterSettings, LocalCopy, Trial};
+use barque_config::{Extensions, MasterConfig, ServerConfig, generations};
 use barque_master::error::ServerError;
 use barque_process::errors::chain;
 use barque_process::files::FileError;
+use barque_store::Snapshot;
+use barque_store::tables::DecodeError;
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
-use super::validation::{self, ExtendedLoader, Loaded, Loader};
+use super::validation::{self, Loaded, Reload};
+use super::versions;
 
 /// Starts that may end in a crash or a power cut before a trial counts as failed.
 const MAX_STARTS: u32 = 3;
@@ -22,29 +25,25 @@ const MAX_STARTS: u32 = 3;
 /// The settings that this process runs with, and its copy of them on disk.
 pub struct Active {
     /// The effective configuration.
+    pub master: MasterConfig,
+    /// A copy of its options of 0.3.0, for programs that were written against a release.
     pub config: ServerConfig,
-    /// Its later options.
+    /// Likewise for those of 0.4.0.
     pub extensions: Extensions,
     /// The trial that failed before this start.
     pub failure: Option<Failure>,
     /// Whether the master started without ever having had the cluster's settings.
     pub is_new: bool,
     running: ClusterSettings,
-    loader: ExtendedLoader,
+    loader: Reload,
     /// Also guards the files beside the copy.
     local: Mutex<LocalCopy>,
 }
 
 impl Active {
-    /// As [`Active::begin_extended`], without later options.
-    pub fn begin(config: ServerConfig, loader: Loader) -> Self {
-        let extended = move |settings: &ClusterSettings| Ok((loader(settings)?, Extensions::default()));
-        Self::begin_extended(config, Extensions::default(), Box::new(extended))
-    }
-
     /// Chooses between a trial and `config`, which has the last good settings.
     /// The caller must hold the data directory.
-    pub fn begin_extended(mut config: ServerConfig, mut extensions: Extensions, loader: ExtendedLoader) -> Self {
+    pub fn open(mut config: MasterConfig, loader: Reload) -> Self {
         let found = LocalCopy::read(&config.data_dir);
         let mut local = found.clone();
         let (mut running, mut failure) = (local.good.clone().unwrap_or_default(), None);
@@ -57,8 +56,8 @@ impl Active {
                 None => loader(&trial.settings).map_err(|error| chain(&error)),
             };
             match loaded {
-                Ok((loaded, extended)) => {
-                    (config, extensions, running) = (loaded.config, extended, trial.settings.clone());
+                Ok((loaded, _)) => {
+                    (config, running) = (loaded, trial.settings.clone());
                     local.trial = Some(Trial { starts: trial.starts + 1, ..trial });
                 }
                 Err(error) => {
@@ -77,7 +76,16 @@ impl Active {
             warn!(error = chain(&error), "cannot update the copy of the cluster's settings");
         }
         let is_new = found.good.is_none() && found.trial.is_none();
-        Self { config, extensions, failure, is_new, running, loader, local: Mutex::new(local) }
+        Self {
+            config: config.base.clone(),
+            extensions: Extensions::of(&config),
+            master: config,
+            failure,
+            is_new,
+            running,
+            loader,
+            local: Mutex::new(local),
+        }
     }
 
     /// Turns the failure of a trial into a restart with the last good settings.
@@ -101,8 +109,8 @@ impl Active {
         let mut changed = local.clone();
         change(&mut changed);
         if changed != *local {
-            changed.write(&self.config.data_dir)?;
-            changed.prune(&self.config.data_dir, &self.running);
+            changed.write(&self.master.data_dir)?;
+            changed.prune(&self.master.data_dir, &self.running);
             *local = changed;
         }
         Ok(())
@@ -123,9 +131,16 @@ impl Active {
         (local.good.clone(), local.proposal.clone())
     }
 
+    /// Whether the cluster was created with this generation of defaults or a later one. It must be at least 5, which
+    /// is that of 0.4.0. Opting in does not count. `None` if the first version of the settings is no longer kept.
+    pub fn was_created_since(&self, snapshot: &Snapshot, generation: u8) -> Result<Option<bool>, DecodeError> {
+        let oldest = versions::all(snapshot)?.into_iter().next();
+        Ok(created_since(oldest, self.local().0, generation))
+    }
+
     /// What other masters compare their settings with.
     pub(crate) fn digests(&self) -> BTreeMap<String, String> {
-        digests_extended(&self.config, &self.extensions)
+        self.master.digests()
     }
 
     /// Whether the master last stopped because of its address ranges.
@@ -140,26 +155,26 @@ impl Active {
 
     /// As [`Active::validate`]. The files that the configuration names exist while `then` runs.
     pub fn validate_then<T>(&self, settings: &ClusterSettings, then: impl FnOnce(Loaded) -> T) -> Result<T, String> {
-        self.with_validated(settings, |(loaded, _)| then(loaded))
+        self.with_validated(settings, |(config, overridden)| then(Loaded { config: config.base, overridden }))
     }
 
     fn with_validated<T>(
         &self,
         settings: &ClusterSettings,
-        then: impl FnOnce((Loaded, Extensions)) -> T,
+        then: impl FnOnce((MasterConfig, Vec<String>)) -> T,
     ) -> Result<T, String> {
         let local = self.local.lock();
         let loaded =
-            validation::validate(&self.config, &self.loader, settings).map(then).map_err(|error| chain(&*error));
-        local.prune(&self.config.data_dir, &self.running);
+            validation::validate(&self.master, &self.loader, settings).map(then).map_err(|error| chain(&*error));
+        local.prune(&self.master.data_dir, &self.running);
         loaded
     }
 
     /// Makes a version the local copy. Returns the options that the file overrides if it is
     /// in effect already, and `None` if that takes a restart.
     pub fn adopt(&self, version: u64, settings: &ClusterSettings) -> Result<Option<Vec<String>>, String> {
-        let (Loaded { config, overridden }, extensions) = self.with_validated(settings, |both| both)?;
-        let is_in_effect = same_sections(&config, &self.config) && extensions == self.extensions;
+        let (config, overridden) = self.with_validated(settings, |both| both)?;
+        let is_in_effect = config.has_same_settings(&self.master);
         let settings = settings.clone();
         let written = self.update(|local| {
             if is_in_effect {
@@ -173,6 +188,17 @@ impl Active {
     }
 }
 
+fn created_since(oldest: Option<versions::Version>, local: Option<ClusterSettings>, generation: u8) -> Option<bool> {
+    let installed = match oldest {
+        Some(oldest) if oldest.version > 1 => return None,
+        Some(first) => (first.note == "install").then_some(first.settings),
+        // Not committed yet.
+        None => local,
+    };
+    let mut defaults = generations::rows_after(generation.saturating_sub(1)).filter_map(|row| row.setting);
+    Some(installed.is_some_and(|settings| defaults.any(|(option, _)| settings.get(option).is_some())))
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -180,6 +206,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::Loader;
 
     fn load(data_dir: &Path, settings: &ClusterSettings) -> ServerConfig {
         let mut document = json!({
@@ -221,6 +248,21 @@ mod tests {
         let active = start(dir.path());
         assert!(!active.config.auth.anonymous);
         assert!(active.failure.unwrap().error.contains("the cause"));
+    }
+
+    #[test]
+    fn only_the_installations_settings_tell_a_clusters_age() {
+        let new = ClusterSettings::for_new_cluster;
+        for (version, note, settings, expected) in [
+            (1, "install", new(), Some(true)),
+            (1, "install", anonymous(), Some(false)),
+            (1, "set", new(), Some(false)),
+            (2, "set", new(), None),
+        ] {
+            let oldest = versions::Version { version, note: note.to_owned(), settings, ..Default::default() };
+            assert_eq!(created_since(Some(oldest), Some(new()), 5), expected, "{version} {note}");
+        }
+        assert_eq!([None, Some(new())].map(|local| created_since(None, local, 5)), [Some(false), Some(true)]);
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub struct Reconciler {
 impl Reconciler {
     /// Of a replica.
     pub fn new(active: Arc<Active>, store: RaftStore, readiness: Arc<dyn HealthCheck>, world: World) -> Self {
-        let config = &active.config;
+        let config = &active.master;
         let progress = Progress { name: config.name.clone(), failure: active.failure.clone(), ..Progress::default() };
         let report = Report {
             progress,
@@ -79,7 +79,7 @@ impl Reconciler {
             return ServerError::Restart;
         }
         loop {
-            if let Some(reason) = standby::conflict(&self.store, &self.active.config) {
+            if let Some(reason) = standby::conflict(&self.store, &self.active.master) {
                 error!(reason, "this master has stopped serving");
                 log_failure(self.active.update(|local| local.has_range_conflict = true));
                 return ServerError::Restart;
@@ -144,7 +144,7 @@ impl Reconciler {
             // The masters of `barque dev` start together, so any may be the first to commit.
             let is_seed = settings == barque_config::cluster_settings::ClusterSettings::for_new_cluster();
             let proposal = proposal.or_else(|| is_seed.then(|| "install".to_owned()));
-            let note = proposal.unwrap_or_else(|| format!("recovered from {}", self.active.config.name));
+            let note = proposal.unwrap_or_else(|| format!("recovered from {}", self.active.master.name));
             let version = versions::next(&snapshot, &self.world, AUTHOR, &note, settings)?;
             let (preconditions, ops) = versions::append(&snapshot, &version);
             if !records::commit(&self.store, &self.world, preconditions, ops).await? {

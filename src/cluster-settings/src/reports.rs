@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use barque_admin::settings::Progress;
 use barque_api::world::World;
-use barque_config::ServerConfig;
+use barque_config::MasterConfig;
 use barque_config::cluster_settings::compared_sections;
 use barque_master::records;
 use barque_raft::{MemberRole, MemberStatus, RaftStore};
@@ -39,8 +39,8 @@ pub struct Report {
 }
 
 /// The options that name a program on the master's machine, if they are set.
-pub(crate) fn not_backed_up(config: &ServerConfig) -> Vec<String> {
-    let has_hook = barque_config::cluster_settings::digests(config).contains_key("addressHook");
+pub(crate) fn not_backed_up(config: &MasterConfig) -> Vec<String> {
+    let has_hook = config.digests().contains_key("addressHook");
     let options = [(!config.fencing.command.is_empty(), "fencing.command"), (has_hook, "addressHook")];
     options.into_iter().filter(|(is_set, _)| *is_set).map(|(_, option)| option.to_owned()).collect()
 }

@@ -6,8 +6,8 @@ use std::net::{Ipv6Addr, SocketAddr};
 use barque_api::world::World;
 use barque_apiserver::auth::remote::kubeconfig_server;
 use barque_apiserver::auth::token::jwt::Algorithm;
-use barque_config::cluster_settings::{ClusterSettings, SECTIONS, write_files};
-use barque_config::{ConfigError, Extensions, Problem, ServerConfig};
+use barque_config::cluster_settings::{ClusterSettings, held_sections, write_files};
+use barque_config::{ConfigError, MasterConfig, Problem, ServerConfig};
 use barque_master::policy_files;
 use barque_publish::dns_update::DnsClient;
 use serde_json::Value;
@@ -21,37 +21,35 @@ pub struct Loaded {
 }
 
 /// Reads this master's file and flags again, over the given settings.
-pub type Loader = Box<dyn Fn(&ClusterSettings) -> Result<Loaded, ConfigError> + Send + Sync>;
-
-/// A [`Loader`] that also reads the later options.
-pub type ExtendedLoader = Box<dyn Fn(&ClusterSettings) -> Result<(Loaded, Extensions), ConfigError> + Send + Sync>;
+/// Also returns [`Loaded::overridden`].
+pub type Reload = Box<dyn Fn(&ClusterSettings) -> Result<(MasterConfig, Vec<String>), ConfigError> + Send + Sync>;
 
 /// Checks settings by themselves, as a master that joins would get them, and under this
 /// master's file. It leaves their files in the data directory.
 pub fn validate(
-    running: &ServerConfig,
-    loader: &ExtendedLoader,
+    running: &MasterConfig,
+    loader: &Reload,
     settings: &ClusterSettings,
-) -> Result<(Loaded, Extensions), Box<dyn Error>> {
+) -> Result<(MasterConfig, Vec<String>), Box<dyn Error>> {
     settings.check()?;
     write_files(&running.data_dir, settings)?;
     let mut alone = running.clone();
     alone.api.listen = SocketAddr::from((Ipv6Addr::UNSPECIFIED, running.api.listen.port()));
     let mut document = serde_json::to_value(alone)?;
     if let Some(sections) = document.as_object_mut() {
-        sections.retain(|section, _| !SECTIONS.contains(&section.as_str()));
+        let held = held_sections();
+        sections.retain(|section, _| !held.contains(&section.as_str()));
     }
     settings.underlay(&mut document, &running.data_dir);
-    let (alone, extensions): (ServerConfig, _) = Extensions::parse(document)?;
+    let alone = MasterConfig::parse(document)?;
     // First, because the other checks would read the files that a kubeconfig names.
     check_kubeconfigs(&alone)?;
     alone.check()?;
-    extensions.check()?;
-    check_files(&alone, &extensions, true)?;
+    check_files(&alone, true)?;
 
-    let (loaded, extensions) = loader(settings)?;
-    check_files(&loaded.config, &extensions, false)?;
-    Ok((loaded, extensions))
+    let (config, overridden) = loader(settings)?;
+    check_files(&config, false)?;
+    Ok((config, overridden))
 }
 
 fn check_kubeconfigs(config: &ServerConfig) -> Result<(), Problem> {
@@ -81,10 +79,9 @@ fn check_self_contained(kubeconfig: &Value) -> Result<(), String> {
 }
 
 /// What a start would find beyond [`ServerConfig::check`].
-fn check_files(config: &ServerConfig, extensions: &Extensions, strict: bool) -> Result<(), Box<dyn Error>> {
-    policy_files::check(config, strict)?;
-    policy_files::check_extensions(extensions, strict)?;
-    barque_pki::tls::front_proxy(config)?;
+fn check_files(config: &MasterConfig, strict: bool) -> Result<(), Box<dyn Error>> {
+    policy_files::check_all(config, strict)?;
+    barque_pki::tls::front_proxy(&config.base)?;
     if let Some(s3) = config.backup.as_ref().and_then(|it| it.s3.as_ref()).filter(|it| it.credentials_file.is_some()) {
         barque_backup::Bucket::open(s3)?;
     }

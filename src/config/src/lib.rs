@@ -4,14 +4,15 @@
 //! The sections here convert to the options of the components.
 
 mod admission;
-mod agent;
 mod autoscaling;
 mod ceph;
 pub mod cluster_settings;
+mod compat;
 mod connections;
-mod extensions;
+mod file;
 mod images;
 mod leadership;
+mod master;
 mod nodes;
 mod notifications;
 mod overlay;
@@ -25,11 +26,12 @@ pub use admission::{
     AdmissionConfig, EventLimitConfig, EventRateLimitConfig, ImagePolicyConfig, PodSecurityConfig, Toleration,
     TolerationsConfig,
 };
-pub use agent::AgentConfig;
 pub use autoscaling::AutoscalingConfig;
 pub use barque_input::{Problem, from_value};
+pub use barque_node::NodeConfig;
 pub use barque_settings::duties::switched_off;
 pub use barque_settings::extensions::AgentExtensions;
+pub use barque_settings::generations;
 pub use barque_settings::{AcmeConfig, AddressHookConfig, DnsUpdateConfig, PublishConfig};
 pub use barque_settings::{
     AddressRange, AdvertisedError, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig,
@@ -41,13 +43,16 @@ pub use barque_settings::{
 };
 pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
 pub use ceph::CephConfig;
+pub use compat::agent::AgentConfig;
+pub use compat::extensions::Extensions;
+pub use compat::overlay::Overlay;
 pub use connections::ConnectionsConfig;
-pub use extensions::Extensions;
 pub use images::ImagesConfig;
 pub use leadership::LeadershipConfig;
+pub use master::MasterConfig;
 pub use nodes::NodesConfig;
 pub use notifications::NotificationsConfig;
-pub use overlay::Overlay;
+pub use overlay::MasterOverlay;
 pub use releases::ReleasesConfig;
 pub use scheduler::SchedulerConfig;
 pub use server::ServerConfig;

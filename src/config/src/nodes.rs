@@ -1,7 +1,7 @@
 //! A master's section `nodes`.
 
 use barque_settings::Defaults;
-use barque_settings::extensions::AgentExtensions;
+use barque_settings::generations::Feature;
 use serde::{Deserialize, Serialize};
 
 /// What nodes write into their configuration when they join. It changes no existing node.
@@ -18,7 +18,7 @@ impl NodesConfig {
     /// The generation of defaults that a joining node is told. A generation includes all earlier ones.
     pub fn generation(self, cluster: Defaults) -> u8 {
         if self.mount_namespaces == Some(true) && cluster == Defaults::V4 {
-            AgentExtensions::MOUNTS_NAMESPACES_SINCE
+            Feature::MountNamespaces.generation()
         } else {
             cluster.into()
         }

@@ -3,24 +3,31 @@
 use std::path::{Path, PathBuf};
 
 use barque_settings::{
-    AcmeConfig, AddressHookConfig, AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FailoverConfig,
-    FenceCommandConfig, IngressConfig, LoadBalancersConfig, LogConfig, PodNetworksConfig, PublishConfig,
-    ServicesConfig, Source, StorageConfig, TimingsConfig, TracingConfig, VolumesConfig, WireGuardConfig,
+    AcmeConfig, AddressHookConfig, AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FenceCommandConfig,
+    IngressConfig, LoadBalancersConfig, LogConfig, PodNetworksConfig, PublishConfig, ServicesConfig, Source,
+    StorageConfig, TimingsConfig, TracingConfig, WireGuardConfig,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::connections::ConnectionsConfig;
-use crate::extensions::Extensions;
+use crate::file::{self, Failover, Volumes};
+use crate::images::ImagesConfig;
 use crate::leadership::LeadershipConfig;
+use crate::master::MasterConfig;
+use crate::nodes::NodesConfig;
+use crate::notifications::NotificationsConfig;
+use crate::releases::ReleasesConfig;
 use crate::scheduler::SchedulerConfig;
+#[cfg(doc)]
 use crate::server::ServerConfig;
 
 /// Settings that `barque dev --config FILE` lays over each master's own.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Overlay {
+#[non_exhaustive]
+pub struct MasterOverlay {
     /// See [`ServerConfig::connections`].
     pub connections: Option<ConnectionsConfig>,
     /// See [`ServerConfig::auth`].
@@ -41,7 +48,7 @@ pub struct Overlay {
     /// See [`ServerConfig::defaults`].
     pub defaults: Option<Defaults>,
     /// See [`ServerConfig::failover`].
-    pub failover: Option<FailoverConfig>,
+    pub(crate) failover: Option<Failover>,
     /// See [`ServerConfig::fencing`].
     pub fencing: Option<FenceCommandConfig>,
     /// See [`ServerConfig::leadership`].
@@ -67,27 +74,26 @@ pub struct Overlay {
     /// See [`ServerConfig::storage`].
     pub storage: Option<StorageConfig>,
     /// See [`ServerConfig::volumes`].
-    pub volumes: Option<VolumesConfig>,
+    pub(crate) volumes: Option<Volumes>,
     /// See [`ServerConfig::audit`]; each master logs into its own directory
     /// when the path is relative.
     pub audit: Option<AuditConfig>,
     /// See [`ServerConfig::backup`]; a relative directory lies in each
     /// master's own.
     pub backup: Option<BackupConfig>,
+    pub(crate) images: ImagesConfig,
+    pub(crate) nodes: NodesConfig,
+    pub(crate) notifications: NotificationsConfig,
+    pub(crate) releases: ReleasesConfig,
 }
 
-impl Overlay {
+impl MasterOverlay {
     /// Reads a file; relative paths in it are relative to its directory.
     ///
     /// # Errors
     /// When it cannot be read or has another shape.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        Ok(Self::read_extended(path)?.0)
-    }
-
-    /// As [`Self::read`], with the later options in the file.
-    pub fn read_extended(path: &Path) -> Result<(Self, Extensions), ConfigError> {
-        let (mut overlay, mut extensions): (Self, _) = Source::read(path, &[])?.parse_with(Extensions::parse)?;
+        let mut overlay: Self = Source::read(path, &[])?.parse_with(file::parse)?;
         let mut named: Vec<&mut PathBuf> = Vec::new();
         if let Some(auth) = overlay.auth.as_mut() {
             let accounts = &mut auth.service_accounts;
@@ -114,18 +120,18 @@ impl Overlay {
         }
         named.extend(overlay.acme.as_mut().and_then(|acme| acme.ca_file.as_mut()));
         named.extend(overlay.publish.as_mut().and_then(|publish| publish.dns.as_mut()).map(|dns| &mut dns.key_file));
-        let notifications = &mut extensions.notifications;
+        let notifications = &mut overlay.notifications;
         named.extend(notifications.receivers_file.iter_mut().chain(&mut notifications.ca_file));
-        named.extend(extensions.ceph.as_mut().map(|ceph| &mut ceph.key_file));
+        named.extend(overlay.volumes.as_mut().and_then(|volumes| volumes.ceph.as_mut()).map(|ceph| &mut ceph.key_file));
         for file in named {
             let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
             *file = std::path::absolute(&base).unwrap_or(base);
         }
-        Ok((overlay, extensions))
+        Ok(overlay)
     }
 
     /// Lays the settings over a configuration.
-    pub fn apply(&self, config: &mut ServerConfig) {
+    pub fn apply(&self, config: &mut MasterConfig) {
         fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
             if let Some(value) = value {
                 slot.clone_from(value);
@@ -140,7 +146,6 @@ impl Overlay {
         set(&mut config.tracing, self.tracing.as_ref());
         set(&mut config.timings, self.timings.as_ref());
         set(&mut config.defaults, self.defaults.as_ref());
-        set(&mut config.failover, self.failover.as_ref());
         set(&mut config.fencing, self.fencing.as_ref());
         set(&mut config.leadership, self.leadership.as_ref());
         set(&mut config.services, self.services.as_ref());
@@ -153,7 +158,18 @@ impl Overlay {
         set(&mut config.load_balancers, self.load_balancers.as_ref());
         set(&mut config.autoscaling, self.autoscaling.as_ref());
         set(&mut config.storage, self.storage.as_ref());
-        set(&mut config.volumes, self.volumes.as_ref());
+        (config.images, config.nodes, config.releases) = (self.images, self.nodes, self.releases);
+        config.notifications.clone_from(&self.notifications);
+        if let Some(failover) = &self.failover {
+            config.failover = failover.base();
+            config.drain_unfit_masters = failover.drain_unfit_masters;
+            config.rebalance = failover.rebalance;
+            config.replace_stuck_pods = failover.replace_stuck_pods;
+        }
+        if let Some(volumes) = &self.volumes {
+            config.volumes.nfs.clone_from(&volumes.nfs);
+            config.ceph.clone_from(&volumes.ceph);
+        }
         if let Some(audit) = &self.audit {
             let log_file = config.data_dir.join(&audit.log_file);
             config.audit = Some(AuditConfig { log_file, ..audit.clone() });

@@ -6,19 +6,13 @@ use std::path::Path;
 use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
-use crate::extensions::Extensions;
-use crate::server::ServerConfig;
-
-/// As [`in_force_extended`], without later options.
-#[must_use]
-pub fn in_force(config: &ServerConfig) -> BTreeMap<String, String> {
-    in_force_extended(config, &Extensions::default())
-}
+pub use crate::compat::{in_force, in_force_extended};
+use crate::master::MasterConfig;
 
 /// What a master runs with, by the names that `--set` takes. Secrets are not
 /// among it: a configuration only names their files.
 #[must_use]
-pub fn in_force_extended(config: &ServerConfig, extensions: &Extensions) -> BTreeMap<String, String> {
+pub fn flags(config: &MasterConfig) -> BTreeMap<String, String> {
     fn add(path: &str, value: &Value, into: &mut BTreeMap<String, String>) {
         match value {
             Value::Null => {}
@@ -37,7 +31,7 @@ pub fn in_force_extended(config: &ServerConfig, extensions: &Extensions) -> BTre
         }
     }
     let mut all = BTreeMap::new();
-    add("", &extensions.document(config), &mut all);
+    add("", &config.document(), &mut all);
     all
 }
 
@@ -63,10 +57,9 @@ mod tests {
 
     #[test]
     fn the_sample_overlay_leaves_a_master_valid() {
-        let (mut master, _): (ServerConfig, _) =
-            Extensions::parse(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
+        let mut master = MasterConfig::parse(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
         master.settle();
-        crate::overlay::Overlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master);
+        crate::MasterOverlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master);
         master.check().unwrap();
         assert_eq!(master.log.level, "info,openraft=error,h2=warn");
     }

@@ -1,4 +1,4 @@
-//! A master's configuration file, and the checks across its sections.
+//! The options that a master had in 0.3.0, and the checks across their sections.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use barque_raft::{FEATURE_LEVEL, MemberRole};
 use barque_settings::duties::{all_duties, switched_off};
+use barque_settings::generations::Feature;
 use barque_settings::{
     AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig,
     BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig,
@@ -27,7 +28,7 @@ const MAX_GOAWAY_CHANCE: f64 = 0.02;
 /// Longest time that a client's connection may be given: a week.
 const MAX_CONNECTION_MINUTES: u64 = 7 * 24 * 60;
 
-/// A master's configuration (`barque server --config FILE`).
+/// The part of a [`MasterConfig`](crate::MasterConfig) that components take. It can gain no field.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServerConfig {
@@ -210,13 +211,15 @@ impl ServerConfig {
     #[must_use]
     pub fn isolates_namespaces(&self) -> bool {
         let lists = |plugins: &[String]| plugins.iter().any(|plugin| plugin == barque_teams::PLUGIN);
-        lists(&self.admission.enable) || (self.defaults >= Defaults::V4 && !lists(&self.admission.disable))
+        lists(&self.admission.enable)
+            || (Feature::NamespaceIsolation.is_default_in(self.defaults) && !lists(&self.admission.disable))
     }
 
     /// The `backup` section in effect. Without one, backups are scheduled from `defaults: 3` on.
     #[must_use]
     pub fn backups(&self) -> BackupConfig {
-        let implied = || BackupConfig { enabled: self.defaults >= Defaults::V3, ..BackupConfig::default() };
+        let implied =
+            || BackupConfig { enabled: Feature::Backups.is_default_in(self.defaults), ..BackupConfig::default() };
         self.backup.clone().unwrap_or_else(implied)
     }
 

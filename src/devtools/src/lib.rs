@@ -3,5 +3,6 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
 
 pub mod addons;
+mod compat;
 pub mod dev;
 pub mod drill;

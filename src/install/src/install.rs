@@ -15,6 +15,7 @@ use barque_process::{errln, out, outln};
 use barque_raft::MemberRole;
 
 use crate::addresses::Reach;
+pub use crate::compat::{run_restore, run_restore_with_plan};
 use crate::config_file::Detail;
 use crate::doctor::{self, Target};
 use crate::error::Error;
@@ -64,21 +65,8 @@ pub async fn run(request: &Request) -> Result<(), Error> {
     install(request, None, restore::PlanOptions::default()).await
 }
 
-/// As [`run`], but the cluster comes from a backup. The request's invitation and networks are not used.
-pub async fn run_restore(request: &Request, backup: &Restore) -> Result<(), Error> {
-    run_restore_with_plan(request, backup, restore::PlanOptions::default()).await
-}
-
-/// As [`run_restore`], with options for the plan.
-pub async fn run_restore_with_plan(
-    request: &Request,
-    backup: &Restore,
-    plan: restore::PlanOptions,
-) -> Result<(), Error> {
-    install(request, Some(backup), plan).await
-}
-
-async fn install(request: &Request, backup: Option<&Restore>, plan: restore::PlanOptions) -> Result<(), Error> {
+/// As [`run`]. With a backup the cluster comes from that, and the request's invitation and networks are not used.
+pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore::PlanOptions) -> Result<(), Error> {
     if !detect::is_root() {
         return Err(Error::NotRoot);
     }
@@ -134,8 +122,8 @@ async fn install(request: &Request, backup: Option<&Restore>, plan: restore::Pla
     if roles.master {
         let config = match backup {
             Some(backup) => {
-                restore::write_for(backup, plan, &identity, &request.place, None, installed.ca().as_deref(), new_node)
-                    .await?
+                let ca = installed.ca();
+                restore::write_master(backup, plan, &identity, &request.place, None, ca.as_deref(), new_node).await?
             }
             None => set_up_master(request, &identity, installed.master.take()).await?,
         };

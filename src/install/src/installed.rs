@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use barque_config::{AgentConfig, ServerConfig};
+use barque_config::{NodeConfig, ServerConfig};
 use barque_process::files;
 
 use crate::detect;
@@ -43,10 +43,7 @@ impl Installed {
             |dir: Option<&Path>, name| dir.map(|dir| dir.join(name)).filter(|path| path.try_exists().unwrap_or(true));
         Ok(Self {
             master: file(master_dir, MASTER_CONFIG).as_deref().map(read_master).transpose()?,
-            node: file(node_dir, NODE_CONFIG)
-                .map(|path| AgentConfig::read(&path, &[]))
-                .transpose()?
-                .map(|it| it.options),
+            node: file(node_dir, NODE_CONFIG).map(|path| NodeConfig::read(&path)).transpose()?.map(|it| it.options),
             master_dir: master_dir.map(absolute).transpose()?,
             node_dir: node_dir.map(absolute).transpose()?,
         })

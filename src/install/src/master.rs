@@ -10,7 +10,8 @@ use barque_admin::messages::Joining;
 use barque_admin::routes::Join;
 use barque_api::world::World;
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{ApiConfig, ClusterConfig, Defaults, Extensions, FrontProxyConfig, ServerConfig, TlsConfig};
+use barque_config::generations::{self, Feature};
+use barque_config::{ApiConfig, ClusterConfig, FrontProxyConfig, MasterConfig, ServerConfig, TlsConfig};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::{errln, files};
@@ -160,7 +161,7 @@ pub async fn init(
         let mut settings = ClusterSettings::of(&config);
         settings.add_missing(&ClusterSettings::for_new_cluster());
         cluster_settings::propose(&config.data_dir, &settings, "install")?;
-        write_configuration_over(place, &config, &Extensions::default(), &settings)?;
+        write_configuration_over(place, &MasterConfig::from(config.clone()), &settings)?;
     } else {
         cluster_settings::seed_new_cluster(&config.data_dir, true)?;
         write_configuration(place, &config, detail)?;
@@ -195,7 +196,7 @@ pub async fn join(
         request,
     };
     let body = Joining { asked, replace: invitation.replaces.clone() };
-    let request = Join { networks: true, defaults: Extensions::GENERATION.to_string(), body };
+    let request = Join { networks: true, defaults: generations::LATEST.to_string(), body };
     let admitted = invitation.post(&connect(server, token).await?, request).await?;
 
     let settings = admitted.settings.clone().map(serde_json::from_value::<ClusterSettings>).transpose();
@@ -253,7 +254,7 @@ pub async fn join(
         cluster_settings::inherit(&config.data_dir, settings)?;
     }
     match settings.filter(|it| detail == Detail::Chosen || *it != ClusterSettings::for_new_cluster()) {
-        Some(settings) => write_configuration_over(place, &config, &Extensions::default(), &settings)?,
+        Some(settings) => write_configuration_over(place, &MasterConfig::from(config.clone()), &settings)?,
         None => write_configuration(place, &config, detail)?,
     }
     if admitted.cluster_id != barque_pki::cluster_id(&admitted.authority) {
@@ -301,7 +302,7 @@ pub(crate) fn configuration(place: &Place, master: Newcomer<'_>) -> Result<Serve
     config.load_balancers = master.networks.load_balancers;
     config.vip = master.networks.vip;
     config.defaults = master.networks.defaults;
-    config.upgrades.enabled = config.defaults >= Defaults::V3;
+    config.upgrades.enabled = Feature::Upgrades.is_default_in(config.defaults);
     config.ingress = master.networks.ingress;
     config.volumes = master.networks.volumes;
     config.failover = master.networks.failover;
@@ -325,11 +326,10 @@ fn write_configuration(place: &Place, config: &ServerConfig, detail: Detail) -> 
 /// Writes only what the cluster's settings do not say, and no defaults: the file would win over every later change.
 pub(crate) fn write_configuration_over(
     place: &Place,
-    config: &ServerConfig,
-    extensions: &Extensions,
+    config: &MasterConfig,
     settings: &ClusterSettings,
 ) -> Result<(), Error> {
-    let mut own = extensions.document(config);
+    let mut own = config.document();
     settings.remove_from(&mut own);
     if settings.get("vip").is_some() && !config.api.listen.ip().is_unspecified() {
         // It cannot serve that address.
@@ -337,7 +337,7 @@ pub(crate) fn write_configuration_over(
     }
     let parse = |mut document: serde_json::Value| {
         settings.underlay(&mut document, &config.data_dir);
-        Extensions::parse::<ServerConfig>(document).ok()
+        MasterConfig::parse(document).ok()
     };
     Ok(config_file::write(&place.dir.join(MASTER_CONFIG), &own, Detail::Chosen, parse)?)
 }

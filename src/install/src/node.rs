@@ -10,7 +10,8 @@ use barque_admin::messages::{Joining, NodeAdmission};
 use barque_admin::routes::JoinNode;
 use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
-use barque_config::{AgentConfig, AgentExtensions, Defaults, LogConfig};
+use barque_config::generations::Feature;
+use barque_config::{Defaults, NodeConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{errln, files, outln};
 use tokio::time::{Instant, sleep};
@@ -69,7 +70,7 @@ impl Joined {
 pub fn check_absent(dir: &Path) -> Result<(), Error> {
     let config = dir.join(NODE_CONFIG);
     if config.exists() {
-        return Err(Error::NodeExists { name: AgentConfig::read(&config, &[])?.options.node_name, config });
+        return Err(Error::NodeExists { name: NodeConfig::read(&config)?.options.node_name, config });
     }
     Ok(())
 }
@@ -115,11 +116,9 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     };
     let known = defaults.min(Defaults::LATEST.into());
     let options = options.with_defaults(Defaults::try_from(known).unwrap_or_default());
-    let (config, path) = (AgentConfig { options, log: LogConfig::default() }, dir.join(NODE_CONFIG));
-    let mut extensions = AgentExtensions::default();
-    extensions.mount_namespaces = defaults >= AgentExtensions::MOUNTS_NAMESPACES_SINCE;
-    let document = config.to_extended_document(&extensions);
-    config_file::write(&path, &document, detail, |document| AgentConfig::from_extended_document(document).ok())?;
+    let (mut config, path) = (NodeConfig::from(options), dir.join(NODE_CONFIG));
+    config.mount_namespaces = defaults >= Feature::MountNamespaces.generation();
+    config_file::write(&path, &config.document(), detail, |document| NodeConfig::parse(document).ok())?;
     let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();
     let requested = names.iter().map(|name| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string()));
     Ok(Joined { path, options: config.options, withheld: requested.filter(|name| !issued.contains(name)).collect() })

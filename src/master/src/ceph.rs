@@ -1,7 +1,7 @@
 //! Reads and checks `volumes.ceph`.
 
 use barque_ceph::{Client, Credential, check_monitor, check_name};
-use barque_config::{CephConfig, ConfigError, Extensions};
+use barque_config::{CephConfig, ConfigError};
 use barque_process::errors::chain;
 use barque_process::files;
 
@@ -32,8 +32,8 @@ fn invalid(option: &'static str, problem: impl Into<String>) -> ConfigError {
 
 impl Ceph {
     /// `None` without the setting. Ceph is not contacted.
-    pub fn read(extensions: &Extensions) -> Result<Option<Self>, ConfigError> {
-        let Some(config) = &extensions.ceph else { return Ok(None) };
+    pub fn open(config: Option<&CephConfig>) -> Result<Option<Self>, ConfigError> {
+        let Some(config) = config else { return Ok(None) };
         let text =
             files::read_text(&config.key_file).map_err(|error| invalid("volumes.ceph.keyFile", chain(&error)))?;
         Self::new(config.clone(), &text).map(Some)

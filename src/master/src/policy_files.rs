@@ -8,7 +8,9 @@ use barque_apiserver::audit::{Policy, PolicyError};
 use barque_apiserver::auth::structured::{AuthenticationConfiguration, AuthorizationConfiguration};
 use barque_apiserver::auth::{TokenFile, TokenFileError};
 use barque_config::source::warn;
-use barque_config::{ConfigError, Extensions, Problem, ServerConfig, Source, scheduler, webhook};
+use barque_config::{
+    CephConfig, ConfigError, MasterConfig, NotificationsConfig, Problem, ServerConfig, Source, scheduler, webhook,
+};
 use barque_notify::{Receivers, ReceiversError};
 use barque_process::{errors, files};
 use barque_raft::KeyRing;
@@ -16,6 +18,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::ceph::Ceph;
+pub use crate::compat::{check_extensions, receivers};
 
 /// Rejects a TLS file without the right PEM block. Later stages would not know its name.
 /// A file that cannot be opened is left to them.
@@ -78,8 +81,7 @@ pub fn audit(source: &Source) -> Result<Policy, ConfigError> {
 }
 
 /// Reads the receivers of notifications. Without the option there are none.
-pub fn receivers(extensions: &Extensions) -> Result<Receivers, ConfigError> {
-    let options = &extensions.notifications;
+pub fn read_receivers(options: &NotificationsConfig) -> Result<Receivers, ConfigError> {
     let Some(file) = &options.receivers_file else { return Ok(Receivers::default()) };
     Receivers::read(file, options.ca_file.as_deref()).map_err(|error| {
         let is_ca = matches!(error, ReceiversError::Ca(_));
@@ -88,24 +90,33 @@ pub fn receivers(extensions: &Extensions) -> Result<Receivers, ConfigError> {
     })
 }
 
-/// As [`check`], for the files that the later options name.
-pub fn check_extensions(extensions: &Extensions, dry_run: bool) -> Result<(), Problem> {
+/// As [`check`], for all files that a master's configuration names.
+pub fn check_all(config: &MasterConfig, dry_run: bool) -> Result<(), Problem> {
+    check(config, dry_run)?;
+    check_ceph(config.ceph.as_ref(), dry_run)?;
+    check_receivers(&config.notifications, dry_run)
+}
+
+pub(crate) fn check_ceph(config: Option<&CephConfig>, dry_run: bool) -> Result<(), Problem> {
     if dry_run
-        && let Some(ceph) = &extensions.ceph
+        && let Some(ceph) = config
         && let Err(error) = std::fs::File::open(&ceph.key_file)
     {
         warn(&ceph.key_file, format!("volumes.ceph was not checked: {error}"));
     } else {
-        Ceph::read(extensions)?;
+        Ceph::open(config)?;
     }
-    let options = &extensions.notifications;
+    Ok(())
+}
+
+pub(crate) fn check_receivers(options: &NotificationsConfig, dry_run: bool) -> Result<(), Problem> {
     for path in options.receivers_file.iter().chain(&options.ca_file) {
         if dry_run && let Err(error) = std::fs::File::open(path) {
             warn(path, format!("notifications was not checked: {error}"));
             return Ok(());
         }
     }
-    Ok(receivers(extensions).map(drop)?)
+    Ok(read_receivers(options).map(drop)?)
 }
 
 /// Reads the policy, token and key files that a configuration names. With `dry_run`,

@@ -9,7 +9,8 @@ use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, Pipeline, RequestContext};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
-use barque_config::{ConfigError, Defaults, Extensions, ServerConfig, switched_off};
+use barque_config::generations::Feature;
+use barque_config::{ConfigError, MasterConfig, ServerConfig, switched_off};
 use barque_controllers::{IngressFeatures, LiveMasters, ingress_duty_with};
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
@@ -35,14 +36,13 @@ pub struct Heard {
 /// # Errors
 /// When the scheduler's configuration makes no sense.
 pub fn all(
-    config: &ServerConfig,
+    config: &MasterConfig,
     store: &RaftStore,
     pipeline: &Arc<Pipeline>,
     heard: Heard,
     certificates: &Certificates,
     tokens: &Arc<ServiceAccountTokens>,
     front_proxy: SharedIdentity,
-    extensions: &Extensions,
 ) -> Result<Vec<Arc<dyn Duty>>, ConfigError> {
     let certificates = certificates.clone();
     let mut options = barque_controllers::Options::new(certificates.current().authority.clone(), heard.liveness);
@@ -57,7 +57,7 @@ pub fn all(
     options.autoscaler = config.autoscaling.options();
     options.nfs.clone_from(&config.volumes.nfs);
     options.nodeipam = config.pod_networks.options(&config.services)?;
-    options.authority = Some(Arc::new(Signers::new(config.clone(), Arc::clone(pipeline))));
+    options.authority = Some(Arc::new(Signers::new(config.base.clone(), Arc::clone(pipeline))));
     options.nodes.monitor_grace = Duration::from_millis(config.timings.node_grace_ms);
     options.nodes.replace_after = config.failover.replace_after(config.defaults);
     // An agent misses a silent leader after one and a half periods, and has to find the next one.
@@ -71,26 +71,25 @@ pub fn all(
     let mut duties = barque_controllers::duties_with_defaults(options, config.defaults);
     // They begin in this order, each with a look at all that concerns it, and
     // Pods wait for this one.
-    let scheduler = if config.failover.enforces_read_write_once(config.defaults) {
-        barque_scheduler::duty_enforcing_read_write_once
-    } else {
-        barque_scheduler::duty
-    };
+    let enforces = config.failover.enforces_read_write_once(config.defaults);
     let scheduling = config.scheduler.options()?;
     let mut mover = Mover::new(Arc::clone(&scheduling.profiles));
-    mover.rebalances = extensions.rebalances();
-    mover.replaces_stuck_pods = extensions.replaces_stuck_pods();
-    duties.insert(0, scheduler(scheduling));
+    mover.rebalances = config.rebalances();
+    mover.replaces_stuck_pods = config.replaces_stuck_pods();
+    duties.insert(0, barque_scheduler::duty(scheduling.enforce_read_write_once(enforces)));
     duties.push(Arc::new(mover));
     duties.push(fencing);
-    duties.extend(extensions.replaces_stuck_pods().then(barque_controllers::unfit_nodes_duty));
+    duties.extend(config.replaces_stuck_pods().then(barque_controllers::unfit_nodes_duty));
     duties.push(barque_acme::duty(config));
     duties.push(Arc::new(Bootstrap {
         pipeline: Arc::clone(pipeline),
         service: ApiService { target_port: config.api.listen.port() },
     }));
     let serves = config.serves_load_balancers() && !switched_off(&config.duties)?.contains("service-lb-controller");
-    duties.push(Arc::new(CleanupFinalizer { serves, adds: serves && config.defaults >= Defaults::V3 }));
+    duties.push(Arc::new(CleanupFinalizer {
+        serves,
+        adds: serves && Feature::CleanupFinalizer.is_default_in(config.defaults),
+    }));
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
     duties.extend(config.ingress.addon(config.defaults).map(|addon| ingress_duty_with(addon, features)));
     duties.push(barque_releases::duty(pipeline));

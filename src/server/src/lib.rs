@@ -1,8 +1,9 @@
 //! A master, assembled from the other crates: start-up, listeners, the wiring of controllers and routes, and
-//! telemetry. Start reading at [`run`].
+//! telemetry. Start reading at [`start`].
 
 mod aggregation;
 mod cluster_port;
+mod compat;
 mod duties;
 mod fencing;
 mod metrics;
@@ -24,4 +25,5 @@ pub use barque_master::error::ServerError;
 pub use barque_master::{announce, policy_files, replica};
 pub use barque_restore as restore;
 pub use barque_volume_backups as volume_backups;
-pub use server::{run, run_extended, run_with_settings, runtime};
+pub use compat::{run, run_extended, run_with_settings};
+pub use server::{runtime, start};

@@ -21,9 +21,8 @@ use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, Router, S
 use barque_backup_service::{self as backup, BackupPaths, Backups};
 use barque_certificates::kubeconfigs::Kubeconfigs;
 use barque_certificates::renewals::{CertificatesPage, Issuer, ReservedNames};
-use barque_cluster_settings::{Active, ExtendedLoader, Gate, Loaded, Loader, Reconciler, standby};
-use barque_config::cluster_settings::ClusterSettings;
-use barque_config::{Extensions, ServerConfig, overrides, switched_off};
+use barque_cluster_settings::{Active, Gate, Reconciler, Reload, standby};
+use barque_config::{MasterConfig, ServerConfig, overrides, switched_off};
 use barque_master::access;
 use barque_master::announce;
 use barque_master::error::ServerError;
@@ -100,7 +99,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// a second; with much more of it, callers would give up before their turn.
 const BACKLOG: u32 = 1_024;
 
-/// The runtime for [`run`].
+/// The runtime for [`start`].
 ///
 /// # Errors
 /// When the system gives no threads.
@@ -108,46 +107,20 @@ pub fn runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(duty_threads()).thread_name("duties").enable_all().build()
 }
 
-/// As [`run_with_settings`], with a configuration that the cluster's settings do not change.
-///
-/// # Errors
-/// See [`ServerError`].
-pub async fn run(config: ServerConfig) -> Result<(), ServerError> {
-    let fixed = config.clone();
-    let loader = move |_: &ClusterSettings| Ok(Loaded { config: fixed.clone(), overridden: Vec::new() });
-    run_with_settings(config, Box::new(loader)).await
-}
-
 /// Runs until SIGTERM or SIGINT, or until the replica cannot go on. `config` includes
 /// the local copy of the cluster's settings.
 ///
 /// # Errors
 /// See [`ServerError`].
-pub async fn run_with_settings(config: ServerConfig, loader: Loader) -> Result<(), ServerError> {
-    run_holding_directory(config, |config| Active::begin(config, loader)).await
-}
-
-/// As [`run_with_settings`], with the options that [`ServerConfig`] lacks.
-pub async fn run_extended(
-    config: ServerConfig,
-    extensions: Extensions,
-    loader: ExtendedLoader,
-) -> Result<(), ServerError> {
-    run_holding_directory(config, |config| Active::begin_extended(config, extensions, loader)).await
-}
-
-async fn run_holding_directory(
-    config: ServerConfig,
-    begin: impl FnOnce(ServerConfig) -> Active,
-) -> Result<(), ServerError> {
+pub async fn start(config: MasterConfig, reload: Reload) -> Result<(), ServerError> {
     // A directory that the user has chosen and made may hold others' files too.
     let is_ours = config.data_dir.ends_with("barque") || !config.data_dir.exists();
     let _held = PidFile::take(&config.data_dir)?;
     if is_ours && let Err(error) = close_to_others(&config.data_dir) {
         tracing::warn!(%error, directory = %config.data_dir.display(), "other users may be able to read the store");
     }
-    let settings = Arc::new(begin(config));
-    let result = run_master(settings.config.clone(), &settings).await;
+    let settings = Arc::new(Active::open(config, reload));
+    let result = run_master(settings.master.clone(), &settings).await;
     settings.end(result)
 }
 
@@ -158,7 +131,7 @@ fn close_to_others(directory: &std::path::Path) -> std::io::Result<()> {
     std::fs::set_permissions(directory, std::fs::Permissions::from_mode(mode & !0o007))
 }
 
-async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), ServerError> {
+async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), ServerError> {
     // Whoever wants a restart ends this master as a signal does.
     let restart = CancellationToken::new();
     let token = restart.child_token();
@@ -167,10 +140,10 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
 
     master_names::ensure_in_certificate(&config, &World::system())?;
     barque_master::policy_files::check_pem(&config)?;
-    let receivers = barque_master::policy_files::receivers(&settings.extensions)?;
-    let ceph = barque_master::ceph::Ceph::read(&settings.extensions)?;
+    let receivers = barque_master::policy_files::read_receivers(&config.notifications)?;
+    let ceph = barque_master::ceph::Ceph::open(config.ceph.as_ref())?;
     let previous_run = PreviousRun::read(&config.data_dir);
-    let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
+    let certificates = Certificates::read(&config.tls, tls::front_proxy(&config.base)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
     let peer_tls = certificates.peers();
@@ -224,10 +197,10 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
-    let (copies, verifier) = (Copies::new(Arc::clone(&shipping), settings.extensions.images), Arc::clone(&reviewer));
+    let (copies, verifier) = (Copies::new(Arc::clone(&shipping), config.images), Arc::clone(&reviewer));
     let routes = copies.serve(routes, move |certificate, node| verifier.is_agent_of(certificate, node));
     pipeline.check_rollbacks_with(barque_shipping::check_rollback);
-    let collector = Collector::new(Role::Master, settings.extensions.document(&config));
+    let collector = Collector::new(Role::Master, config.document());
     let routes = routes.add_service(support::service(&collector, &store));
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
     let routes = crate::node_links::start(routes, &store, &machines, &certificates, &token);
@@ -263,19 +236,10 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         let members = group.serving_members().into_iter();
         members.filter(|member| member.connected).map(|member| member.member.name).collect()
     });
-    let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
+    let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config.base)?);
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
-    let mut all = duties::all(
-        &config,
-        &store,
-        &pipeline,
-        heard,
-        &certificates,
-        &access.tokens,
-        front_proxy.clone(),
-        &settings.extensions,
-    )?;
+    let mut all = duties::all(&config, &store, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
     all.push(agents.duty());
     let volume_backups =
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
@@ -284,7 +248,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     all.push(shipping.duty());
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
-    pipeline.set_strict_releases(settings.extensions.releases.strict == Some(true));
+    pipeline.set_strict_releases(config.releases.strict == Some(true));
     pipeline.reserve(duties::reserved(balancers.clone()));
     if !switched_off(&config.duties)?.contains("service-lb-controller") {
         pipeline.forecast_with(balancers.forecaster());
@@ -295,14 +259,14 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let bootstraps = !off.contains("bootstrap");
 
     tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
-    tokio::spawn(master_names::keep_published(store.clone(), config.clone(), World::system(), token.clone()));
-    let backups = Backups::extended(store.clone(), &config, settings.extensions.clone(), World::system());
+    tokio::spawn(master_names::keep_published(store.clone(), config.base.clone(), World::system(), token.clone()));
+    let backups = Backups::for_master(store.clone(), &config, World::system());
     tokio::spawn(token.clone().run_until_cancelled_owned(backup::run(Arc::clone(&backups))));
 
     // Clients.
     let (identity, tokens) = (access.identity, access.tokens);
     let structured = reload::Structured {
-        config: config.clone(),
+        config: config.base.clone(),
         pipeline: Arc::clone(&pipeline),
         identity: Arc::clone(&identity),
         group: store.clone(),
@@ -319,12 +283,12 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let is_member = Box::new(move |id| group.status().members.iter().any(|member| member.member.id == id));
     agents.renew_certificates_by(Arc::new(Issuer::new(
         certificates.clone(),
-        config.clone(),
+        config.base.clone(),
         is_member,
         reserved,
         World::system(),
     )));
-    tokio::spawn(reload::tokens(config.clone(), Arc::clone(&identity), token.clone()));
+    tokio::spawn(reload::tokens(config.base.clone(), Arc::clone(&identity), token.clone()));
     let metrics = SharedRegistry::default();
     metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
     let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
@@ -347,7 +311,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         Arc::clone(&pipeline),
         Arc::clone(&backups),
         World::system(),
-        config.clone(),
+        config.base.clone(),
         certificates.clone(),
         agents.clone(),
         Arc::clone(&node_streams),
@@ -373,7 +337,7 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
     router.route(&Arc::new(LeadershipPage::new(store.clone(), readiness)), LeadershipPage::report);
     router.route(
-        &Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())),
+        &Arc::new(CertificatesPage::new(config.base.clone(), agents.clone(), World::system())),
         CertificatesPage::report,
     );
     let upgrade_paths = UpgradePaths {
@@ -404,9 +368,9 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     if let Some(audit) = audit(&config, &metrics)? {
         api = api.audit(audit);
     }
-    let api = api.options(api_options(&config, &settings.extensions)).build();
+    let api = api.options(api_options(&config)).build();
     built_api.get_or_init(|| Arc::downgrade(&api));
-    let shedding = fitness.follow(Arc::clone(&api), settings.extensions.drains_unfit_masters());
+    let shedding = fitness.follow(Arc::clone(&api), config.drains_unfit_masters());
     tokio::spawn(token.clone().run_until_cancelled_owned(shedding));
     let api_token = CancellationToken::new();
     let threads = (0..client_threads()).map(|_| Threads::start("api", 1)).collect::<Result<Vec<_>, _>>();
@@ -417,11 +381,11 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
     let kubeconfigs = Kubeconfigs {
         store: store.clone(),
         certificates: certificates.clone(),
-        config: config.clone(),
+        config: config.base.clone(),
         world: World::system(),
     };
     tokio::spawn(token.clone().run_until_cancelled_owned(kubeconfigs.run()));
-    tokio::spawn(certificates::keep(certificates, front_proxy, config.clone(), World::system(), token.clone()));
+    tokio::spawn(certificates::keep(certificates, front_proxy, config.base.clone(), World::system(), token.clone()));
     info!(name = config.name, id = config.id, api = %config.api.listen, cluster = %config.cluster.listen, "master started");
 
     let result = tokio::select! {
@@ -501,13 +465,13 @@ fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerErro
     })
 }
 
-fn api_options(config: &ServerConfig, extensions: &Extensions) -> ServerOptions {
+fn api_options(config: &MasterConfig) -> ServerOptions {
     ServerOptions {
         drain_timeout: Duration::from_millis(config.connections.drain_timeout_ms),
         goaway_chance: config.connections.goaway_chance,
         connection_age: Some(config.connections.max_age_minutes).filter(|most| *most > 0).map(Duration::from_mins),
         max_in_flight: config.connections.max_requests_in_flight,
-        flags: overrides::in_force_extended(config, extensions),
+        flags: overrides::flags(config),
         ..ServerOptions::default()
     }
 }

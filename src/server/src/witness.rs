@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use barque_admin::reissue::{self, Signer};
 use barque_admin_server::{support, upgrades};
-use barque_config::{Extensions, ServerConfig};
+use barque_config::{MasterConfig, ServerConfig};
 use barque_master::error::ServerError;
 use barque_master::replica;
 use barque_master::sessions;
@@ -47,7 +47,7 @@ pub async fn run(
 ) -> Result<(), ServerError> {
     let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
     let router = router.add_service(upgrades::service(&upgrader, &store));
-    let collector = Collector::new(Role::Witness, Extensions::default().document(config));
+    let collector = Collector::new(Role::Witness, MasterConfig::from(config.clone()).document());
     let router = router.add_service(support::service(&collector, &store));
     let (prompt, group) = (Prompt::default(), store.clone());
     let router = router.add_service(prompt.service(move |request| upgrades::admit_master(&group, request)));

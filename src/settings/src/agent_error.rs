@@ -68,3 +68,12 @@ impl AgentError {
         move |source| Self::File { action, path, source }
     }
 }
+
+/// Checks an agent's option `providerID`.
+pub fn check_provider_id(id: Option<&str>) -> Result<(), AgentError> {
+    if id.is_some_and(|id| id.is_empty() || id.contains(char::is_whitespace)) {
+        let problem = "expected an ID without spaces, such as hcloud://123456".to_owned();
+        return Err(AgentError::Options { option: "providerID", problem });
+    }
+    Ok(())
+}

@@ -3,26 +3,24 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A generation of default settings. An option that is set overrides it. There will be no further
-/// one: later defaults are in `barque_config::Extensions::for_new_cluster`.
+/// The generations that a file can name. [`GENERATIONS`](crate::generations::GENERATIONS) says what each turns on,
+/// and has the later ones. An option that is set overrides its default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum Defaults {
     /// That of a configuration which names none.
     #[default]
     V1 = 1,
-    /// Adds fast failover, LoadBalancer Services and the ingress controller.
+    /// Generation 2.
     V2 = 2,
-    /// Adds the cleanup finalizer of LoadBalancer Services. Versions that would never
-    /// remove it refuse this generation. The class `node-local` enforces sizes. Masters take
-    /// scheduled backups, under a recovery key. Traefik avoids dead nodes and allows long uploads.
+    /// Generation 3.
     V3 = 3,
-    /// A `ReadWriteOnce` claim is used on one node at a time, whatever its volume.
+    /// Generation 4.
     V4 = 4,
 }
 
 impl Defaults {
-    /// What new clusters get.
+    /// What the files of new clusters get.
     pub const LATEST: Self = Self::V4;
 
     /// Whether a file may leave it out.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::defaults::Defaults;
 use crate::error::ConfigError;
+use crate::generations::Feature;
 
 const REPLACE_AFTER_SECONDS: u64 = 15;
 const TERMINATION_DELAY_MS: u64 = 2_000;
@@ -38,23 +39,25 @@ pub struct FailoverConfig {
 impl FailoverConfig {
     /// The settings that agents receive.
     pub fn for_nodes(&self, defaults: Defaults) -> Failover {
-        let is_new = defaults >= Defaults::V2;
+        let delays = Feature::TerminationDelay.is_default_in(defaults);
         Failover {
             avoid_dead_nodes: self.avoid_dead_nodes.unwrap_or(true),
-            reset_connections: self.reset_connections.unwrap_or(is_new),
-            termination_delay_ms: self.termination_delay_ms.unwrap_or(if is_new { TERMINATION_DELAY_MS } else { 0 }),
+            reset_connections: self.reset_connections.unwrap_or(Feature::ResetConnections.is_default_in(defaults)),
+            termination_delay_ms: self.termination_delay_ms.unwrap_or(if delays { TERMINATION_DELAY_MS } else { 0 }),
         }
     }
 
     /// When Pods of a dead machine are replaced; `None` if only tolerations decide.
     pub fn replace_after(&self, defaults: Defaults) -> Option<Duration> {
-        let enabled = self.replace_pods.unwrap_or(defaults >= Defaults::V2 || self.replace_after_seconds.is_some());
+        let enabled = self
+            .replace_pods
+            .unwrap_or(Feature::ReplacePods.is_default_in(defaults) || self.replace_after_seconds.is_some());
         enabled.then(|| Duration::from_secs(self.replace_after_seconds.unwrap_or(REPLACE_AFTER_SECONDS)))
     }
 
     /// Whether Pods that share a `ReadWriteOnce` claim are kept to one node, even if its volume needs no attachment.
     pub fn enforces_read_write_once(&self, defaults: Defaults) -> bool {
-        self.enforce_read_write_once.unwrap_or(defaults >= Defaults::V4)
+        self.enforce_read_write_once.unwrap_or(Feature::ReadWriteOnce.is_default_in(defaults))
     }
 
     /// Whether no option is set.

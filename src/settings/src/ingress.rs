@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::defaults::Defaults;
 use crate::error::ConfigError;
+use crate::generations::Feature;
 
 /// The pinned version. `tests/tools/traefik-image.sh` builds the newest of its series that conda-forge has.
 pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.20";
@@ -59,7 +60,7 @@ impl IngressConfig {
 
     /// Whether the add-on is installed.
     pub fn is_enabled(&self, defaults: Defaults) -> bool {
-        self.enabled.unwrap_or(defaults >= Defaults::V2)
+        self.enabled.unwrap_or(Feature::Ingress.is_default_in(defaults))
     }
 
     /// The leader's task. A master that has not opted in yet has none, so that it

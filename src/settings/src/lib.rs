@@ -11,13 +11,14 @@ mod audit;
 mod auth;
 mod backup;
 mod cluster;
+mod compat;
 mod defaults;
 pub mod duties;
 mod error;
-pub mod extensions;
 mod failover;
 mod fencing;
 mod file;
+pub mod generations;
 mod ingress;
 mod load_balancers;
 mod master;
@@ -35,8 +36,13 @@ mod upgrades;
 mod volumes;
 mod wireguard;
 
+/// Released items that Barque itself no longer uses.
+pub mod extensions {
+    pub use crate::compat::{AgentExtensions, document, names, parse};
+}
+
 pub use acme::AcmeConfig;
-pub use agent_error::AgentError;
+pub use agent_error::{AgentError, check_provider_id};
 pub use api::ApiConfig;
 pub use audit::AuditConfig;
 pub use auth::{

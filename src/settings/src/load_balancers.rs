@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::defaults::Defaults;
 use crate::error::ConfigError;
+use crate::generations::Feature;
 use crate::pod_backend::{UNROUTABLE, invalid};
 
 const POOLS: &str = "loadBalancers.pools";
@@ -143,7 +144,7 @@ impl fmt::Display for AddressRange {
 impl LoadBalancersConfig {
     /// Whether Services get addresses, with the default filled in.
     pub fn is_enabled(&self, defaults: Defaults) -> bool {
-        self.enabled.unwrap_or(defaults >= Defaults::V2 || !self.pools.is_empty())
+        self.enabled.unwrap_or(Feature::LoadBalancers.is_default_in(defaults) || !self.pools.is_empty())
     }
 
     /// Whether nothing is set.

@@ -11,7 +11,7 @@ use barque_api::{Reason, StatusError};
 use barque_apiserver::User;
 use barque_cluster_settings::read_settings;
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::{Defaults, Extensions};
+use barque_config::{Defaults, generations};
 use barque_master::access;
 use barque_master::master_names::{self, MasterNames};
 use barque_pki::certificates::authority_key;
@@ -45,9 +45,9 @@ fn defaults_for(cluster: Defaults, known: Option<u8>, role: MemberRole) -> Resul
 
 /// Refuses a master of a version that could not start with the cluster's settings.
 fn check_options(settings: Option<&ClusterSettings>, known: Option<u8>) -> Result<(), StatusError> {
-    let mut later = Extensions::names().collect::<Vec<_>>();
+    let mut later = generations::options_after(known.unwrap_or(0)).collect::<Vec<_>>();
     later.retain(|option| settings.is_some_and(|it| it.get(option).is_some()));
-    if later.is_empty() || known >= Some(Extensions::GENERATION) {
+    if later.is_empty() {
         return Ok(());
     }
     let options = later.join(", ");
@@ -221,7 +221,7 @@ mod tests {
         let (old, new) = (ClusterSettings::default(), ClusterSettings::for_new_cluster());
         assert!(check_options(Some(&old), Some(4)).is_ok());
         assert!(check_options(Some(&new), Some(4)).unwrap_err().message.contains("failover.rebalance"));
-        assert!(check_options(Some(&new), Some(Extensions::GENERATION)).is_ok());
+        assert!(check_options(Some(&new), Some(5)).is_ok());
         let opted_in = ClusterSettings::chosen_in(&serde_json::json!({"notifications": {"receiversFile": "r"}}));
         assert!(check_options(Some(&opted_in), Some(4)).unwrap_err().message.contains("notifications"));
     }

@@ -6,7 +6,7 @@ use barque_admin::messages::{Entrant, Joining, MasterAddresses, NodeAdmission};
 use barque_admin::routes::{JoinNode, ListMasters};
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::{OwnAnswer, RequestContext, User};
-use barque_config::Defaults;
+use barque_config::generations::Feature;
 use barque_master::master_names::MasterNames;
 use barque_master::sessions;
 use barque_pki::Subject;
@@ -166,8 +166,8 @@ impl ClusterPaths {
         self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "node joining");
         let masters = sessions::serving(&self.store);
-        let upgrades_enabled = self.config.defaults >= Defaults::V3;
-        let defaults = self.settings.extensions.nodes.generation(self.config.defaults);
+        let upgrades_enabled = Feature::Upgrades.is_default_in(self.config.defaults);
+        let defaults = self.settings.master.nodes.generation(self.config.defaults);
         let node = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled };
         Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted { node, defaults })))
     }

@@ -324,7 +324,7 @@ impl ClusterPaths {
         let leader = status.members.iter().find(|m| Some(m.member.id) == status.leader);
         let leader = leader.map(|m| m.member.name.clone());
         let snapshot = self.store.view().snapshot();
-        let images = Inventory::take(&self.nodes, &snapshot, self.settings.extensions.images.copies());
+        let images = Inventory::take(&self.nodes, &snapshot, self.settings.master.images.copies());
         let (survey, images) = tokio::join!(self.store.survey(), images);
         let (images, profiles) = (images?, Arc::clone(&self.profiles));
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };

@@ -27,7 +27,7 @@ enum Location {
 impl ClusterPaths {
     /// `None` without `volumes.ceph`.
     pub(super) fn ceph_outlook(&self, snapshot: &Snapshot) -> Option<Outlook> {
-        let config = self.settings.extensions.ceph.as_ref()?;
+        let config = self.settings.master.ceph.as_ref()?;
         let mut machines = Machines::default();
         for member in self.store.members() {
             machines.add(&member.name, [member.address.as_str()]);

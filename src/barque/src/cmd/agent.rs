@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use barque_agent::options::{RuntimeOptions, SimulatedOptions};
 use barque_agent::{Agent, AgentError};
-use barque_config::{AgentConfig, AgentExtensions, ConfigError, Source};
+use barque_config::{ConfigError, NodeConfig, Source};
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{parent, shutdown};
 use clap::Args;
@@ -57,16 +57,12 @@ pub enum AgentCommandError {
 ///
 /// # Errors
 /// When it cannot start, or its runtime is gone for good.
-pub fn run(
-    runtime: tokio::runtime::Runtime,
-    config: AgentConfig,
-    extensions: AgentExtensions,
-) -> Result<(), AgentCommandError> {
+pub fn run(runtime: tokio::runtime::Runtime, config: NodeConfig) -> Result<(), AgentCommandError> {
     let _held = PidFile::take(&config.options.data_dir)?;
-    shutdown::run_to_end(runtime, serve(config, extensions))
+    shutdown::run_to_end(runtime, serve(config))
 }
 
-async fn serve(config: AgentConfig, extensions: AgentExtensions) -> Result<(), AgentCommandError> {
+async fn serve(config: NodeConfig) -> Result<(), AgentCommandError> {
     let token = CancellationToken::new();
     shutdown::on_signal(&token).map_err(AgentCommandError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
@@ -74,25 +70,25 @@ async fn serve(config: AgentConfig, extensions: AgentExtensions) -> Result<(), A
     if matches!(config.options.runtime, RuntimeOptions::Docker(_)) {
         super::dns_server::enable(&config);
     }
-    Ok(Agent::run_extended(config.options, extensions, token).await?)
+    Ok(Agent::serve(config, token).await?)
 }
 
 /// Reads an agent's configuration with all overrides, and checks it.
 ///
 /// # Errors
 /// When file or overrides are not valid.
-pub fn configuration(args: &AgentArgs) -> Result<(AgentConfig, AgentExtensions), ConfigError> {
+pub fn configuration(args: &AgentArgs) -> Result<NodeConfig, ConfigError> {
     let source = Source::read(&args.config, &args.set)?.strict(args.check).with_flags(args.count.map(|_| "count"));
-    let (config, extensions) = AgentConfig::parse_extended(source, |config| apply_flags(config, args))?;
-    extensions.check()?;
+    let config = NodeConfig::load(source, |config| apply_flags(config, args))?;
+    config.check()?;
     for master in config.options.masters.iter().filter(|master| master.ends_with(":6443") || !master.contains(':')) {
         let message = format!("option masters: check {master}: agents use the cluster port, 6444 by default");
         barque_config::source::warn(&args.config, message);
     }
-    Ok((config, extensions))
+    Ok(config)
 }
 
-fn apply_flags(config: &mut AgentConfig, args: &AgentArgs) -> Result<(), ConfigError> {
+fn apply_flags(config: &mut NodeConfig, args: &AgentArgs) -> Result<(), ConfigError> {
     let runtime = &mut config.options.runtime;
     match (args.runtime, &*runtime) {
         (Some(RuntimeKind::Simulated), RuntimeOptions::Docker(_)) => {
@@ -121,7 +117,7 @@ mod tests {
     fn the_sample_for_agents_is_valid() {
         let config = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs/agent.yaml");
         let args = AgentArgs { config, check: true, runtime: None, count: None, set: Vec::new() };
-        let options = configuration(&args).unwrap().0.options;
+        let options = configuration(&args).unwrap().options;
         assert_eq!((options.node_name.as_str(), options.masters.len()), ("worker-1", 3));
         assert!(matches!(options.runtime, RuntimeOptions::Docker(_)));
     }

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use barque_config::{AgentConfig, LogConfig};
+use barque_config::{LogConfig, NodeConfig};
 use barque_process::parent;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,7 @@ pub struct DnsServerArgs {
 }
 
 /// Makes the agent of this process serve DNS through this command.
-pub fn enable(config: &AgentConfig) {
+pub fn enable(config: &NodeConfig) {
     barque_agent::services::dns::use_separate_process();
     if let Err(error) = save_log_config(&config.log, &config.options.data_dir) {
         tracing::warn!(%error, "cannot pass the log settings on to the DNS process");

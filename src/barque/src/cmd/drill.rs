@@ -43,11 +43,11 @@ fn fault_flags() -> Vec<clap::Id> {
 /// Runs the drill.
 pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
     args.base.json |= output == Output::Json;
-    let Some(source) = &restore.restore else { return Ok(drill::run_extended(args).await?) };
+    let Some(source) = &restore.restore else { return Ok(drill::execute(args).await?) };
     let args = args.base;
     let credentials = restore.credentials.credentials();
-    let (report, volumes, plan) =
-        restore::rehearse_with_plan(source.as_deref(), &credentials, &args.remote, restore.plan.options()).await?;
+    let restore::DrillOutcome { report, volumes, plan, .. } =
+        restore::run_drill(source.as_deref(), &credentials, &args.remote, restore.plan.options()).await?;
     let output = if args.json { Output::Json } else { Output::Text };
     let (mut json, mut text) = (serde_json::to_value(&report)?, report.to_string());
     json["volumes"] = serde_json::to_value(&volumes)?;

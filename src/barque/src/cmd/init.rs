@@ -82,7 +82,8 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
     let networks = args.network.networks();
     if let Some(backup) = args.restore.request(&networks, args.preflight.skip_checks) {
         args.preflight.machine(&identity, reach, &place).await?;
-        restore::write_with_plan(&backup, args.restore.plan.options(), &identity, &place, args.server.clone()).await?;
+        let plan = args.restore.plan.options();
+        restore::write_master(&backup, plan, &identity, &place, args.server.clone(), None, false).await?;
         restore::finish(&place)?;
         outln!("Cluster restored. Start its first master:");
     } else {

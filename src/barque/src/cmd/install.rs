@@ -107,7 +107,7 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
     match args.restore.request(&request.networks, request.skip_checks) {
         Some(backup) => {
             let plan = args.restore.plan.options();
-            install::run_restore_with_plan(&request, &backup, plan).await?;
+            install::install(&request, Some(&backup), plan).await?;
             if args.delete_absent_nodes || plan.is_copy {
                 restore::delete_absent_nodes(&request.place).await
             } else {

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{ConfigError, Extensions, ServerConfig, Source};
+use barque_config::{ConfigError, MasterConfig, ServerConfig, Source};
 use barque_process::outln;
 use barque_server::ServerError;
-use barque_server::cluster_settings::{ExtendedLoader, Loaded};
+use barque_server::cluster_settings::Reload;
 use clap::Args;
 
 use crate::logging;
@@ -81,10 +81,10 @@ pub struct ServerArgs {
 /// # Errors
 /// When file or overrides are not valid.
 pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
-    Ok(load(args, None)?.0.config)
+    Ok(load(args, None)?.0.base)
 }
 
-fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(Loaded, Extensions), ConfigError> {
+fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(MasterConfig, Vec<String>), ConfigError> {
     let flags = [
         ("member", args.member.is_some()),
         ("member-address", !args.member_address.is_empty()),
@@ -107,15 +107,13 @@ fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(Loaded
         {
             overridden.push(tokens);
         }
-        let (config, extensions) = Extensions::parse(document)?;
-        let config = with_flags(config, args)?;
-        extensions.check()?;
+        let mut config = MasterConfig::parse(document)?;
+        config.base = with_flags(config.base, args)?;
         // A block that earlier releases ignored may name a file that is gone.
         if args.check || source.has_repeats() {
-            barque_server::policy_files::check(&config, args.check)?;
-            barque_server::policy_files::check_extensions(&extensions, args.check)?;
+            barque_server::policy_files::check_all(&config, args.check)?;
         }
-        Ok((Loaded { config, overridden }, extensions))
+        Ok((config, overridden))
     })
 }
 
@@ -172,7 +170,7 @@ fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
 
 /// Runs until the master is told to stop.
 pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
-    let (Loaded { config, .. }, extensions) = load(args, None).inspect_err(|_| launch_upgraded(args))?;
+    let (config, _) = load(args, None).inspect_err(|_| launch_upgraded(args))?;
     if args.check {
         outln!("ok");
         return Ok(());
@@ -189,9 +187,9 @@ pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
     let has_addresses = args.api_listen.or(args.cluster_listen).is_some() || args.cluster_advertise.is_some();
     barque_support::enable_doctor(&args.config, has_paths || has_addresses || !args.set.is_empty());
     let own = args.clone();
-    let loader: ExtendedLoader = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
+    let reload: Reload = Box::new(move |settings: &ClusterSettings| load(&own, Some(settings)));
     barque_process::shutdown::run_to_end(barque_server::runtime()?, async {
-        match barque_server::run_extended(config, extensions, loader).await {
+        match barque_server::start(config, reload).await {
             // Begin again; if there is a later epoch, as part of it.
             Err(ServerError::Superseded(_) | ServerError::Restart) => Err(restart().into()),
             ended => Ok(ended?),

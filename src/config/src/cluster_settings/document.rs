@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use barque_input::Problem;
 use barque_process::errors::chain;
 use barque_process::files;
-use barque_settings::{AuthConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig};
+use barque_settings::{AuthConfig, Defaults, LoadBalancersConfig, PodNetworksConfig, ServicesConfig, generations};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -16,7 +16,6 @@ use sha2::{Digest, Sha256};
 use super::tree::{self, Tree};
 use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
-use crate::extensions::Extensions;
 use crate::server::ServerConfig;
 
 /// The sections of [`ServerConfig`] that the cluster can hold. [`held_sections`] has the later ones too.
@@ -67,7 +66,12 @@ pub(super) const DIRECTORY: &str = "settings";
 
 /// All sections of `server.yaml` that the cluster can hold.
 pub fn held_sections() -> Vec<&'static str> {
-    SECTIONS.into_iter().chain(Extensions::sections()).collect()
+    SECTIONS.into_iter().chain(later_sections()).collect()
+}
+
+/// The sections that [`ServerConfig`] lacks. The cluster can hold them all.
+pub(super) fn later_sections() -> impl Iterator<Item = &'static str> {
+    generations::options_after(Defaults::LATEST.into()).filter(|name| !name.contains('.'))
 }
 
 /// The options that name a file whose content the cluster can hold.
@@ -136,7 +140,11 @@ impl ClusterSettings {
 
     /// What a new cluster has before anybody has chosen anything.
     pub fn for_new_cluster() -> Self {
-        Self::chosen_in(&Extensions::for_new_cluster().document(&Tree::new()))
+        let mut settings = Self::default();
+        for (option, value) in generations::rows_after(Defaults::LATEST.into()).filter_map(|row| row.setting) {
+            settings.set(option, serde_json::from_str(value).expect("the table's values are JSON"));
+        }
+        settings
     }
 
     /// The value of an option or a section, such as `loadBalancers.pools`.

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
-pub use self::compare::{COMPARED, compared_sections, digests, digests_extended, same_sections};
+pub use self::compare::{COMPARED, compared_sections};
 pub use self::document::{ClusterSettings, SECTIONS, file_options, held_sections, keep_machine_options};
 pub use self::local::{LocalCopy, Trial, inherit, local, propose, seed_new_cluster, write_files};
-use crate::extensions::Extensions;
+pub use crate::compat::{digests, digests_extended, same_sections};
+use crate::master::MasterConfig;
 use crate::server::ServerConfig;
 
 /// Merges settings, by default the master's local copy, under the document of its file.
@@ -29,11 +30,11 @@ pub fn merge(document: &mut Value, data_dir: Option<&Path>, settings: Option<&Cl
 }
 
 /// Reads a master's file together with its copy of the cluster's settings, without checking the result.
-/// [`Extensions`] are left out.
+/// Returns only [`MasterConfig::base`].
 pub fn read_effective(path: &Path) -> Result<ServerConfig, ConfigError> {
     Source::read(path, &[])?.parse_with(|mut document| {
         merge(&mut document, None, None);
-        Ok(Extensions::parse(document)?.0)
+        Ok(MasterConfig::parse(document)?.base)
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use barque_config::{Overlay, PoolConfig};
+use barque_config::{MasterOverlay, PoolConfig};
 use barque_process::outln;
 
 use super::args::DevArgs;
@@ -32,7 +32,7 @@ impl Exposure {
         with_docker: bool,
         bridge: Option<IpAddr>,
         hosts: &[DevHost],
-        overlay: &mut Overlay,
+        overlay: &mut MasterOverlay,
     ) -> Self {
         let defaults = overlay.defaults.unwrap_or_default();
         let (ingress, balancers) =

@@ -12,8 +12,8 @@ use barque_chaos::hosts::{Bed, WATCHDOG};
 use barque_chaos::network::Network;
 use barque_config::cluster_settings::{self, seed_new_cluster};
 use barque_config::{
-    AgentConfig, ApiConfig, ClusterConfig, ConnectionsConfig, Extensions, FrontProxyConfig, MemberConfig, Overlay,
-    ServerConfig, ServicesConfig, TlsConfig,
+    ApiConfig, ClusterConfig, ConnectionsConfig, FrontProxyConfig, MasterConfig, MasterOverlay, MemberConfig,
+    NodeConfig, ServerConfig, ServicesConfig, TlsConfig,
 };
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::pidfile::{self, PidFile, PidFileError};
@@ -142,8 +142,7 @@ impl Layout {
         now: Timestamp,
     ) -> Result<(Self, Option<Network>), DevError> {
         let dir = directory(args)?;
-        let (mut overlay, extensions) =
-            args.config.as_deref().map(Overlay::read_extended).transpose()?.unwrap_or_default();
+        let mut overlay = args.config.as_deref().map(MasterOverlay::read).transpose()?.unwrap_or_default();
         let is_new = super::remembered::is_new(&dir);
         let defaults = *overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
         let directory = dir.join("pki");
@@ -200,8 +199,7 @@ impl Layout {
         for (master, id) in masters.iter().zip(1u16..) {
             let api = address(id, API_PORT, shared, id)?;
             let cluster = address(id, CLUSTER_PORT, LOOPBACK, total + id)?;
-            let mut member =
-                prepare_master(&dir, master, &masters, api, cluster, &authority, &overlay, &extensions, now)?;
+            let mut member = prepare_master(&dir, master, &masters, api, cluster, &authority, &overlay, now)?;
             if is_new && master.role != MemberRole::Witness {
                 seed_new_cluster(&member.data_dir, id == 1)?;
             }
@@ -350,8 +348,7 @@ fn prepare_master(
     api: SocketAddr,
     cluster: SocketAddr,
     authority: &Authority,
-    overlay: &Overlay,
-    extensions: &Extensions,
+    overlay: &MasterOverlay,
     now: Timestamp,
 ) -> Result<Member, DevError> {
     let data_dir = dir.join(&master.name);
@@ -367,14 +364,14 @@ fn prepare_master(
     let front = CertificatePaths::new(&data_dir.join("pki"), "front-proxy");
     Authority::open_or_create(&front_directory, now)?.ensure(&front, &Subject::front_proxy(), now)?;
     let ca = dir.join("pki").join("ca.crt");
-    let mut config = ServerConfig::minimal(
+    let mut config = MasterConfig::from(ServerConfig::minimal(
         master.id,
         &master.name,
         data_dir.clone(),
         ApiConfig { listen: api, advertise: None },
         ClusterConfig { listen: cluster, advertise: None },
         TlsConfig { ca, ca_key: None, certificate: paths.certificate, key: paths.key },
-    );
+    ));
     // Nobody but the relay here has to notice that a master goes.
     config.connections = ConnectionsConfig { drain_delay_ms: 100, ..ConnectionsConfig::default() };
     config.members = masters.to_vec();
@@ -393,14 +390,8 @@ fn prepare_master(
         config.storage.encryption_keys = Some(if serves { shared } else { own });
     }
     config.check()?;
-    extensions.check()?;
     let path = data_dir.join("server.yaml");
-    // A document's keys are sorted, and scripts may depend on the usual order.
-    if *extensions == Extensions::default() {
-        write_yaml(&path, &config)?;
-    } else {
-        write_yaml(&path, &extensions.document(&config))?;
-    }
+    write_yaml(&path, &config)?;
     Ok(Member {
         name: master.name.clone(),
         program: Program::Server,
@@ -453,7 +444,7 @@ fn prepare_agent(
     options: Options,
     more: Vec<(&str, Value)>,
     authority: &Authority,
-    overlay: &Overlay,
+    overlay: &MasterOverlay,
     on: Option<&DevHost>,
     nodes: Vec<String>,
     now: Timestamp,
@@ -468,9 +459,10 @@ fn prepare_agent(
     authority.ensure(&paths, &subject, now)?;
     let (name, data_dir) = (options.node_name.clone(), options.data_dir.clone());
     let zone = options.zones.first().cloned().unwrap_or_default();
-    let config = AgentConfig { options, log: overlay.log.clone().unwrap_or_default() };
+    let mut config = NodeConfig::from(options);
+    config.log = overlay.log.clone().unwrap_or_default();
     let path = data_dir.join("agent.yaml");
-    let mut document = config.to_document();
+    let mut document = config.document();
     for (option, value) in more {
         document[option] = value;
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use barque_chaos::hosts::{machine_routes, overlaps};
-use barque_config::{Overlay, PodNetworksConfig};
+use barque_config::{MasterOverlay, PodNetworksConfig};
 use barque_process::run::Run;
 use ipnet::Ipv4Net;
 use rand::seq::SliceRandom;
@@ -44,7 +44,7 @@ impl PodNetwork {
         args: &DevArgs,
         with_docker: bool,
         local_engine: bool,
-        overlay: &mut Overlay,
+        overlay: &mut MasterOverlay,
     ) -> Result<Self, DevError> {
         if overlay.pod_networks.is_some() {
             return Ok(Self::default());

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
-use barque_config::Overlay;
+use barque_config::MasterOverlay;
 use barque_process::pidfile::{self, PidFileError};
 use barque_process::{files, inherited};
 use serde_json::Value;
@@ -85,7 +85,7 @@ pub fn check(args: &DevArgs, dir: &Path, with_docker: bool, containers_reach: Op
         return Err(Refusal::IsolatedWithoutIp.into());
     }
     // A pipe can be read only once.
-    args.config.as_deref().filter(|path| path.is_file() || !path.exists()).map(Overlay::read_extended).transpose()?;
+    args.config.as_deref().filter(|path| path.is_file() || !path.exists()).map(MasterOverlay::read).transpose()?;
     if !args.fresh && args.agents() > 0 {
         match (was_simulated(dir)?, with_docker) {
             (Some(true), true) => return Err(Refusal::WasSimulated.into()),

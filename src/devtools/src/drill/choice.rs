@@ -63,6 +63,12 @@ pub struct ExtendedDrillArgs {
     pub(super) faults: Vec<Choice>,
 }
 
+impl From<DrillArgs> for ExtendedDrillArgs {
+    fn from(base: DrillArgs) -> Self {
+        Self { base, faults: Vec::new() }
+    }
+}
+
 fn with_all_faults(command: Command) -> Command {
     // Unlike `mut_arg`, this keeps the order of the flags.
     command.mut_args(|flag| {

@@ -46,6 +46,8 @@ use steady::Steady;
 use tokio::task::JoinSet;
 use victims::Cluster;
 
+pub use crate::compat::{run, run_extended};
+
 /// A round ends when a write was acknowledged; this is how long it may take.
 const ROUND_DEADLINE: Duration = Duration::from_mins(1);
 /// A cluster that was just started may take this long to be whole.
@@ -233,12 +235,7 @@ pub enum DrillError {
 ///
 /// # Errors
 /// When it cannot be done, and when the cluster failed it.
-pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
-    run_extended(ExtendedDrillArgs { base: args, faults: Vec::new() }).await
-}
-
-/// As [`run`], with all values of `--faults`.
-pub async fn run_extended(extended: ExtendedDrillArgs) -> Result<(), DrillError> {
+pub async fn execute(extended: ExtendedDrillArgs) -> Result<(), DrillError> {
     let ExtendedDrillArgs { base: args, faults } = extended;
     let faults: Vec<Choice> = args.faults.iter().copied().map(Choice::Whole).chain(faults).collect();
     let entry = Remote::open(&args.remote)?;

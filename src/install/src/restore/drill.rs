@@ -65,32 +65,24 @@ impl std::fmt::Display for Rehearsal {
     }
 }
 
+/// All that a successful drill has found.
+#[non_exhaustive]
+pub struct DrillOutcome {
+    /// What was restored and read.
+    pub report: Rehearsal,
+    /// The current backup of each claim.
+    pub volumes: Vec<ReadVolume>,
+    /// What a restore does with the volumes if no node survives.
+    pub plan: RestorePlan,
+}
+
 /// Rehearses a restore of `source`, or else of a new backup of the cluster. Ctrl-C cleans up too.
-pub async fn rehearse(
-    source: Option<&str>,
-    credentials: &Credentials,
-    cluster: &RemoteArgs,
-) -> Result<Rehearsal, Error> {
-    Ok(rehearse_with_volumes(source, credentials, cluster).await?.0)
-}
-
-/// As [`rehearse`], which also reads the current backup of each claim. This returns those too.
-pub async fn rehearse_with_volumes(
-    source: Option<&str>,
-    credentials: &Credentials,
-    cluster: &RemoteArgs,
-) -> Result<(Rehearsal, Vec<ReadVolume>), Error> {
-    let (rehearsal, volumes, _) = rehearse_with_plan(source, credentials, cluster, PlanOptions::default()).await?;
-    Ok((rehearsal, volumes))
-}
-
-/// As [`rehearse_with_volumes`]. This also returns what a restore does with the volumes if no node survives.
-pub async fn rehearse_with_plan(
+pub async fn run_drill(
     source: Option<&str>,
     credentials: &Credentials,
     cluster: &RemoteArgs,
     options: PlanOptions,
-) -> Result<(Rehearsal, Vec<ReadVolume>, RestorePlan), Error> {
+) -> Result<DrillOutcome, Error> {
     let backup = match source {
         Some(source) => newest::open(source, credentials, None).await?,
         None => {
@@ -122,7 +114,7 @@ async fn restore_and_read(
     flags: &Credentials,
     options: PlanOptions,
     previews: bool,
-) -> Result<(Rehearsal, Vec<ReadVolume>, RestorePlan), Error> {
+) -> Result<DrillOutcome, Error> {
     let start = Instant::now();
     let plan = volumes::plan(&mut backup, flags, options, &BTreeSet::new(), true).await?;
     if previews {
@@ -157,7 +149,7 @@ async fn restore_and_read(
         seconds: start.elapsed().as_secs_f64(),
     };
     let volumes = plan.read().map(|(claim, backup)| ReadVolume { claim: claim.to_owned(), backup }).collect();
-    Ok((rehearsal, volumes, plan))
+    Ok(DrillOutcome { report: rehearsal, volumes, plan })
 }
 
 /// Only with [`api::get`], which never fails over to a master of the real cluster.

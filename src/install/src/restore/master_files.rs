@@ -5,7 +5,7 @@ use std::path::Path;
 use barque_api::world::World;
 use barque_backup::Bundle;
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{Extensions, ServerConfig, from_value};
+use barque_config::{MasterConfig, ServerConfig, from_value};
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::files;
@@ -31,7 +31,7 @@ pub(super) fn write(
     backup: &Opened,
     identity: &Identity,
     place: &Place,
-) -> Result<(ServerConfig, Extensions, ClusterSettings), Error> {
+) -> Result<(MasterConfig, ClusterSettings), Error> {
     let bundle = &backup.bundle;
     let pki = std::path::absolute(&place.dir).map_err(Error::file("find", &place.dir))?.join(PKI);
     let old = bundle.unpack_settings(&pki.join(NAMED_FILES))?;
@@ -49,7 +49,7 @@ pub(super) fn write(
     let machine = master::configuration(place, newcomer)?;
     let stored = read_settings(backup.objects.snapshot()).map_err(|error| RecoveryError::Refused(error.to_string()))?;
     let stored = stored.unwrap_or_default();
-    let (config, extensions, settings) = configure(&machine, old, &stored, restore, &backup.overrides)?;
+    let (config, settings) = configure(&machine, old, &stored, restore, &backup.overrides)?;
 
     write_keys(bundle, &pki)?;
     issue_certificates(&config, identity, &pki)?;
@@ -61,10 +61,8 @@ pub(super) fn write(
     }
     // Only now are the files there that the options name.
     config.check()?;
-    extensions.check()?;
-    policy_files::check(&config, false).map_err(Error::BackupSettings)?;
-    policy_files::check_extensions(&extensions, false).map_err(Error::BackupSettings)?;
-    Ok((config, extensions, settings))
+    policy_files::check_all(&config, false).map_err(Error::BackupSettings)?;
+    Ok((config, settings))
 }
 
 /// As [`write`], for a master in a temporary directory whose ports are never opened.
@@ -72,7 +70,7 @@ pub(super) fn write_trial(backup: &Opened, directory: &Path) -> Result<ServerCon
     let place = Place { dir: directory.to_owned(), data_dir: directory.join("data"), ..Place::default() };
     let identity =
         Identity { name: "drill".to_owned(), address: "127.0.0.1".to_owned(), also: Vec::new(), zone: String::new() };
-    Ok(write(&Restore { vip: Some(None), ..Restore::default() }, backup, &identity, &place)?.0)
+    Ok(write(&Restore { vip: Some(None), ..Restore::default() }, backup, &identity, &place)?.0.base)
 }
 
 /// The new master as the cluster's only member.
@@ -93,7 +91,7 @@ fn configure(
     stored: &ClusterSettings,
     restore: &Restore,
     overrides: &[(&str, Value)],
-) -> Result<(ServerConfig, Extensions, ClusterSettings), Error> {
+) -> Result<(MasterConfig, ClusterSettings), Error> {
     let mut document = json!(machine);
     if let (Some(all), Value::Object(old)) = (document.as_object_mut(), old) {
         all.extend(old);
@@ -115,7 +113,7 @@ fn configure(
     }
     settings.remove_from(&mut document);
     settings.underlay(&mut document, &machine.data_dir);
-    let (mut config, extensions): (ServerConfig, _) = Extensions::parse(document).map_err(Error::BackupSettings)?;
+    let mut config = MasterConfig::parse(document).map_err(Error::BackupSettings)?;
     if let Some(vip) = restore.vip {
         config.vip = vip;
         settings.set("vip", json!(vip));
@@ -124,7 +122,7 @@ fn configure(
         config.load_balancers.pools.clone_from(pools);
         settings.set("loadBalancers.pools", if pools.is_empty() { Value::Null } else { json!(pools) });
     }
-    Ok((config, extensions, settings))
+    Ok((config, settings))
 }
 
 /// Adds to the cluster's settings what only the old master's file said, so that masters which join
@@ -134,7 +132,7 @@ fn with_file_options(stored: &ClusterSettings, document: &Value, machine: &Serve
     let mut bare = json!(machine);
     cluster_settings::keep_machine_options(&mut bare);
     stored.underlay(&mut bare, &machine.data_dir);
-    let spelled_out = Extensions::parse::<ServerConfig>(bare).map(|(config, extensions)| extensions.document(&config));
+    let spelled_out = MasterConfig::parse(bare).map(|config| config.document());
     let implied = spelled_out.map(|document| ClusterSettings::chosen_in(&document)).unwrap_or_default();
 
     let mut own = document.clone();
@@ -216,19 +214,19 @@ mod tests {
             "loadBalancers": {"pools": [{"addresses": ["198.51.100.20"]}]}, "storage": {"reserveMib": 7},
         });
 
-        let (config, _, settings) = configure(&machine(), old.clone(), &stored, &Restore::default(), &[]).unwrap();
+        let (config, settings) = configure(&machine(), old.clone(), &stored, &Restore::default(), &[]).unwrap();
         assert_eq!(settings.changes_since(&stored), ["auth.tokenFile", "loadBalancers.pools"]);
         assert_eq!((config.id, config.storage.reserve_mib), (103, 7));
         assert_eq!(config.vip, "198.51.100.9".parse().ok());
         assert_eq!(config.storage.encryption_keys, machine().storage.encryption_keys);
-        assert!(config.auth.token_file.unwrap().starts_with("/new/settings"));
+        assert!(config.base.auth.token_file.unwrap().starts_with("/new/settings"));
 
         let overrides = [("auth", Value::Null), ("backup.keep", json!(9))];
-        let (config, ..) = configure(&machine(), old.clone(), &stored, &Restore::default(), &overrides).unwrap();
-        assert_eq!((config.backups().keep, config.auth.token_file), (9, None));
+        let (config, _) = configure(&machine(), old.clone(), &stored, &Restore::default(), &overrides).unwrap();
+        assert_eq!((config.backups().keep, config.base.auth.token_file), (9, None));
 
         let moved = Restore { vip: Some(None), pools: Some(Vec::new()), ..Restore::default() };
-        let (config, _, settings) = configure(&machine(), old, &stored, &moved, &[]).unwrap();
+        let (config, settings) = configure(&machine(), old, &stored, &moved, &[]).unwrap();
         assert_eq!(settings.changes_since(&stored), ["auth.tokenFile", "vip"]);
         assert!(config.vip.is_none() && config.load_balancers.pools.is_empty());
     }

@@ -30,11 +30,12 @@ use barque_store::Snapshot;
 use reqwest::Method;
 use serde_json::json;
 
-pub use self::drill::{Rehearsal, rehearse, rehearse_with_plan, rehearse_with_volumes};
+pub use self::drill::{DrillOutcome, Rehearsal, run_drill};
 pub use self::source::Credentials;
 use self::source::Opened;
 pub use self::volumes::{PlanOptions, ReadVolume};
 use crate::api;
+pub use crate::compat::{rehearse, rehearse_with_plan, rehearse_with_volumes, write, write_with_plan};
 use crate::doctor::{self, Report};
 use crate::error::Error;
 use crate::installed::MASTER_CONFIG;
@@ -88,29 +89,8 @@ pub fn finish(place: &Place) -> Result<(), Error> {
 
 /// Writes the master's credentials, data and configuration, and starts nothing. `server` is the URL
 /// for the kubeconfig. `node_ca` is the CA bundle of this machine's node, if it has one.
-pub async fn write(
-    restore: &Restore,
-    identity: &Identity,
-    place: &Place,
-    server: Option<String>,
-    node_ca: Option<&str>,
-) -> Result<ServerConfig, Error> {
-    write_for(restore, PlanOptions::default(), identity, place, server, node_ca, false).await
-}
-
-/// As [`write()`], with options for the plan, on a machine that has no node.
-pub async fn write_with_plan(
-    restore: &Restore,
-    plan: PlanOptions,
-    identity: &Identity,
-    place: &Place,
-    server: Option<String>,
-) -> Result<ServerConfig, Error> {
-    write_for(restore, plan, identity, place, server, None, false).await
-}
-
-/// As [`write`], on a machine that may be about to become a node too.
-pub(crate) async fn write_for(
+/// `becomes_node` says that it is about to get one.
+pub async fn write_master(
     restore: &Restore,
     plan: PlanOptions,
     identity: &Identity,
@@ -161,13 +141,13 @@ pub(crate) async fn write_for(
     out!("{preview}{volumes}");
     files::create_dir(&place.dir.join(PKI))?;
     files::write(&marker(place), restore.source.as_bytes())?;
-    let (config, extensions, settings) = master_files::write(restore, &backup, identity, place)?;
+    let (config, settings) = master_files::write(restore, &backup, identity, place)?;
     master::write_kubeconfig(place, &config, &identity.address, server)?;
     let options = replica::replica_options(&config)?;
     let restored =
         backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;
     // Last: with it the machine counts as set up.
-    master::write_configuration_over(place, &config, &extensions, &settings)?;
+    master::write_configuration_over(place, &config, &settings)?;
 
     outln!("Restored {} objects; {} is the only master", restored.objects, config.name);
     if !foreign.is_empty() {
@@ -193,7 +173,7 @@ pub(crate) async fn write_for(
             );
         }
     }
-    Ok(config)
+    Ok(config.base)
 }
 
 /// Deletes the Nodes that the restore on this machine has found absent, and so declares their machines off.

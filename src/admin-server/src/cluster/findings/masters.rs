@@ -168,7 +168,7 @@ impl ClusterPaths {
         if let Some(server) = self.reporting.api.get().and_then(Weak::upgrade) {
             findings.extend(server.users_at_limit().iter().map(|(limit, user)| api::of_user(limit, user)));
         }
-        if self.settings.extensions.ceph.is_some() {
+        if self.settings.master.ceph.is_some() {
             findings.extend(barque_ceph_volumes::health::master_finding());
         }
         OwnReport::new(health, Some(findings))

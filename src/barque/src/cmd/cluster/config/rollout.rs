@@ -7,8 +7,8 @@ use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{ChangeSettings, ConfirmSettings};
 use barque_admin::settings::{Accepted, CONFIRM_SECONDS, Change, Confirmation, Progress};
-use barque_config::Extensions;
 use barque_config::cluster_settings::ClusterSettings;
+use barque_config::generations;
 use barque_process::errln;
 use barque_process::errors::chain;
 use clap::Args;
@@ -49,7 +49,7 @@ pub struct Rollout {
 /// The option of this version that a master refused as unknown. 0.3.0 says so only in its text.
 fn too_new(refusal: &str) -> Option<&'static str> {
     let says = |name: &str, what: &str| refusal.contains(&format!("{name}: {what}"));
-    Extensions::names().find(|name| says(name, "is unknown") || says(name, "unknown field"))
+    generations::options_after(0).find(|name| says(name, "is unknown") || says(name, "unknown field"))
 }
 
 impl Rollout {

@@ -1,6 +1,5 @@
-//! Options that are newer than 0.3.0. Programs build the released structs of the configuration with
-//! literals, so those can gain no field. Later options are fields of a sealed struct instead, each
-//! renamed to its place in the file, such as `failover.rebalance` or a whole section.
+//! Released items that Barque itself no longer uses. They read further options of a file into a second struct,
+//! each field of which is renamed to its place in the file, such as `failover.rebalance` or a whole section.
 //!
 //! That struct must serialize every field, because its default value gives the list of names.
 
@@ -9,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::agent_error::AgentError;
+use crate::agent_error::{AgentError, check_provider_id};
 
 /// An agent's options that `barque_node::Options` lacks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -25,16 +24,12 @@ pub struct AgentExtensions {
 }
 
 impl AgentExtensions {
-    /// The generation of defaults from which a joining node sets [`Self::mount_namespaces`]. It is never stored.
+    /// The generation of defaults from which a joining node sets [`Self::mount_namespaces`].
     pub const MOUNTS_NAMESPACES_SINCE: u8 = 5;
 
     /// Checks what the types do not.
     pub fn check(&self) -> Result<(), AgentError> {
-        if self.provider_id.as_ref().is_some_and(|id| id.is_empty() || id.contains(char::is_whitespace)) {
-            let problem = "expected an ID without spaces, such as hcloud://123456".to_owned();
-            return Err(AgentError::Options { option: "providerID", problem });
-        }
-        Ok(())
+        check_provider_id(self.provider_id.as_deref())
     }
 }
 

@@ -1,13 +1,11 @@
-//! An agent's configuration file.
+//! The released form of [`NodeConfig`].
 
 use std::path::Path;
 
-use barque_input::{Problem, from_value};
-use barque_settings::extensions::{self, AgentExtensions};
+use barque_input::Problem;
+use barque_node::NodeConfig;
+use barque_settings::extensions::AgentExtensions;
 use barque_settings::{ConfigError, LogConfig, Source};
-
-/// The option whose default depends on the generation, as a JSON pointer.
-const LEASE: &str = "/fencing/leaseSeconds";
 
 /// An agent's configuration (`barque agent --config FILE`).
 #[derive(Debug, Clone, PartialEq)]
@@ -37,18 +35,13 @@ impl AgentConfig {
         source: Source,
         finish: impl Fn(&mut Self) -> Result<(), ConfigError>,
     ) -> Result<(Self, AgentExtensions), ConfigError> {
-        let parse_released = |document: serde_json::Value| {
-            let mut config = parse_document(document)?;
-            for master in &mut config.options.masters {
-                if let Some(address) = master.strip_prefix("https://") {
-                    *master = address.trim_end_matches('/').into();
-                }
-            }
+        let loaded = NodeConfig::load(source, |whole| {
+            let (mut config, _) = split(whole.clone());
             finish(&mut config)?;
-            Ok(config)
-        };
-        let source = source.abbreviating("runtime", &["docker", "simulated"]);
-        source.parse_with(|document| extensions::parse(document, parse_released))
+            (whole.options, whole.log) = (config.options, config.log);
+            Ok(())
+        });
+        loaded.map(split)
     }
 
     /// Reads what stands in a file.
@@ -57,7 +50,7 @@ impl AgentConfig {
     /// When a field is unknown or has the wrong type.
     pub fn from_document(mut document: serde_json::Value) -> Result<Self, serde_json::Error> {
         let log = document.as_object_mut().and_then(|map| map.remove("log"));
-        let has_lease = document.pointer(LEASE).is_some();
+        let has_lease = document.pointer("/fencing/leaseSeconds").is_some();
         Ok(Self {
             options: with_lease(serde_json::from_value(document)?, has_lease),
             log: log.map(serde_json::from_value).transpose()?.unwrap_or_default(),
@@ -66,34 +59,29 @@ impl AgentConfig {
 
     /// As [`Self::from_document`], with the later options.
     pub fn from_extended_document(document: serde_json::Value) -> Result<(Self, AgentExtensions), Problem> {
-        extensions::parse(document, parse_document)
+        NodeConfig::parse(document).map(split)
     }
 
     /// As [`Self::to_document`], with the later options.
     pub fn to_extended_document(&self, later: &AgentExtensions) -> serde_json::Value {
-        extensions::document(&self.to_document(), later)
+        let mut whole = NodeConfig::from(self.options.clone());
+        whole.log.clone_from(&self.log);
+        whole.mount_namespaces = later.mount_namespaces;
+        whole.provider_id.clone_from(&later.provider_id);
+        whole.document()
     }
 
     /// The document of a file with this configuration.
     #[must_use]
     pub fn to_document(&self) -> serde_json::Value {
-        let mut document = serde_json::to_value(&self.options).expect("options are plain data");
-        document["log"] = serde_json::to_value(&self.log).expect("options are plain data");
-        // Whether the section can be left out depends on the generation.
-        if self.options.fencing != self.options.default_fencing() {
-            document["fencing"] = serde_json::to_value(&self.options.fencing).expect("options are plain data");
-        } else if let Some(map) = document.as_object_mut() {
-            map.retain(|key, _| key != "fencing");
-        }
-        document
+        self.to_extended_document(&AgentExtensions::default())
     }
 }
 
-fn parse_document(mut document: serde_json::Value) -> Result<AgentConfig, Problem> {
-    let log = document.as_object_mut().and_then(|map| map.remove("log"));
-    let log = log.map(from_value::<LogConfig>).transpose().map_err(|problem| problem.within("log"))?;
-    let has_lease = document.pointer(LEASE).is_some();
-    Ok(AgentConfig { options: with_lease(from_value(document)?, has_lease), log: log.unwrap_or_default() })
+fn split(whole: NodeConfig) -> (AgentConfig, AgentExtensions) {
+    let mut later = AgentExtensions::default();
+    (later.mount_namespaces, later.provider_id) = (whole.mount_namespaces, whole.provider_id);
+    (AgentConfig { options: whole.options, log: whole.log }, later)
 }
 
 fn with_lease(mut options: barque_node::Options, has_lease: bool) -> barque_node::Options {

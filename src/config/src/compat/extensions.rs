@@ -1,4 +1,4 @@
-//! A master's options that are newer than 0.3.0; see "Add an option" in docs/ARCHITECTURE.md.
+//! The options of 0.4.0 as a struct of their own.
 
 use barque_input::{Problem, from_value};
 use barque_settings::{ConfigError, extensions};
@@ -8,11 +8,13 @@ use serde_json::Value;
 
 use crate::ceph::CephConfig;
 use crate::images::ImagesConfig;
+use crate::master::MasterConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
+use crate::server::ServerConfig;
 
-/// The options that [`ServerConfig`](crate::ServerConfig) and its sections lack. The default of each
+/// The options that [`ServerConfig`] and its sections lack. The default of each
 /// is what a running cluster did before the option existed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -41,11 +43,10 @@ pub struct Extensions {
 }
 
 impl Extensions {
-    /// What a joining master declares in place of its generation of defaults. Raise it in a release that adds options.
+    /// The generation that added these options.
     pub const GENERATION: u8 = 5;
 
-    /// What a new cluster gets in its settings. Only options that the cluster can hold may be set here.
-    /// Each must be an `Option`, so that a file which chooses the old behaviour differs from one that says nothing.
+    /// What that generation turns on.
     pub fn for_new_cluster() -> Self {
         Self {
             rebalance: Some(true),
@@ -95,8 +96,32 @@ impl Extensions {
         NAMES.iter().map(String::as_str)
     }
 
-    /// The sections that consist of these options only. The cluster can hold them all.
-    pub(crate) fn sections() -> impl Iterator<Item = &'static str> {
-        Self::names().filter(|name| !name.contains('.'))
+    /// These options of a whole configuration.
+    pub fn of(config: &MasterConfig) -> Self {
+        Self {
+            drain_unfit_masters: config.drain_unfit_masters,
+            rebalance: config.rebalance,
+            replace_stuck_pods: config.replace_stuck_pods,
+            ceph: config.ceph.clone(),
+            images: config.images,
+            nodes: config.nodes,
+            notifications: config.notifications.clone(),
+            releases: config.releases,
+        }
+    }
+
+    /// The whole configuration with these options.
+    pub fn with(&self, base: ServerConfig) -> MasterConfig {
+        MasterConfig {
+            base,
+            drain_unfit_masters: self.drain_unfit_masters,
+            rebalance: self.rebalance,
+            replace_stuck_pods: self.replace_stuck_pods,
+            ceph: self.ceph.clone(),
+            images: self.images,
+            nodes: self.nodes,
+            notifications: self.notifications.clone(),
+            releases: self.releases,
+        }
     }
 }
