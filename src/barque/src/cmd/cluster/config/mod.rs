@@ -2,6 +2,7 @@
 //! Every change sends the whole document; the masters validate and apply it.
 
 mod api;
+mod defaults;
 mod edit;
 mod error;
 mod import;
@@ -46,6 +47,8 @@ pub enum ConfigAction {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// List the defaults of new clusters that this one has not opted in to.
+    Defaults,
     /// List who changed which options, and when.
     History,
     /// Go back to the settings before the last change.
@@ -84,6 +87,7 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
             rollout(change).change(&current, settings, "set").await?;
         }
         ConfigAction::Edit { change } => edit::run(&api::latest(&remote).await?, &rollout(change)).await?,
+        ConfigAction::Defaults => defaults::run(&remote, output).await?,
         ConfigAction::History => {
             let versions = api::overview(&remote, GetSettings { history: true, secrets: false }).await?.versions;
             output.print(&json!({"items": versions}), history(&versions).trim_end());

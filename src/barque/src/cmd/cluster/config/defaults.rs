@@ -1,0 +1,142 @@
+//! `barque cluster config defaults`: the defaults of new clusters that this one has not opted in to.
+//!
+//! It reads a master's effective options from `/flagz`, which earlier versions serve too.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::time::Duration;
+
+use barque_admin::remote::Remote;
+use barque_config::generations::{self, Feature, Row};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio_tungstenite::tungstenite::http;
+
+use super::{api, rollout};
+use crate::cmd::output::Output;
+
+const FLAGZ_TYPE: &str = "application/json;as=Flagz;g=config.k8s.io;v=v1beta1";
+const FLAGZ_TIMEOUT: Duration = Duration::from_secs(30);
+const MASTER_FILE: &str = "/etc/barque/server.yaml";
+
+/// The options that have a value, by the names that `--set` takes.
+type Flags = BTreeMap<String, String>;
+
+#[derive(Deserialize)]
+struct Flagz {
+    flags: Flags,
+}
+
+/// A default that the cluster lacks.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct OptIn {
+    feature: Feature,
+    generation: u8,
+    change: &'static str,
+    command: String,
+    on_each_master: bool,
+}
+
+pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> {
+    // This also finds a master that responds.
+    let overview = api::overview(remote, api::LATEST).await?;
+    let url = format!("{}/flagz", remote.responder().trim_end_matches('/'));
+    let request = http::Request::get(url).header("accept", FLAGZ_TYPE).body(Vec::new())?;
+    let body = remote.forward(request, FLAGZ_TIMEOUT).await?.error_for_status()?.bytes().await?;
+    let Flagz { flags } = serde_json::from_slice(&body).map_err(|error| remote.malformed(error))?;
+    let defaults = flags.get("defaults").map_or(Ok(1), |number| number.parse::<u8>())?;
+    let items = missing(defaults, &flags);
+    output.print(&json!({"defaults": defaults, "items": items}), describe(&items));
+    rollout::warn_of_masters(&overview.masters, overview.versions.last().map_or(0, |latest| latest.version));
+    Ok(())
+}
+
+/// Whether an option turns a feature on or off, so that its default does not count.
+fn is_chosen(row: &Row, flags: &Flags) -> bool {
+    let has = |option: &str| flags.get(option).is_some_and(|value| value != "[]");
+    let by_another = match row.feature {
+        Feature::ResetConnections => flags.get("failover.avoidDeadNodes").is_some_and(|value| value == "false"),
+        Feature::ReplacePods => has("failover.replaceAfterSeconds"),
+        Feature::LoadBalancers => has("loadBalancers.pools"),
+        Feature::Backups => flags.keys().any(|option| option.starts_with("backup.")),
+        Feature::NamespaceIsolation => ["admission.enable", "admission.disable"]
+            .into_iter()
+            .filter_map(|list| flags.get(list))
+            .any(|plugins| plugins.contains(barque_teams::PLUGIN)),
+        _ => false,
+    };
+    by_another || row.setting.is_some_and(|(option, _)| has(option))
+}
+
+fn missing(defaults: u8, flags: &Flags) -> Vec<OptIn> {
+    generations::rows_after(defaults).filter(|row| !is_chosen(row, flags)).map(opt_in).collect()
+}
+
+fn opt_in(row: &Row) -> OptIn {
+    let generation = row.feature.generation();
+    let command = match row.setting {
+        Some((option, value)) => format!("barque cluster config set {option}={value}"),
+        None => format!(
+            "sudo sed -i -e '$a defaults: {generation}' -e '/^defaults:/d' {MASTER_FILE} && \
+             sudo barque server --check --config {MASTER_FILE} && sudo systemctl restart barque"
+        ),
+    };
+    OptIn { feature: row.feature, generation, change: row.change, command, on_each_master: row.setting.is_none() }
+}
+
+fn describe(items: &[OptIn]) -> String {
+    if items.is_empty() {
+        return "Nothing is left to opt in to: each default is on, or an option overrides it.".to_owned();
+    }
+    let mut lines = vec!["New clusters also have these defaults. Upgrade all masters before you opt in.".to_owned()];
+    for generation in items.chunk_by(|a, b| a.generation == b.generation) {
+        lines.push(format!("\nGeneration {}", generation[0].generation));
+        for together in generation.chunk_by(|a, b| a.command == b.command) {
+            lines.extend(together.iter().map(|item| format!("  {}", item.change)));
+            if together[0].on_each_master {
+                lines.push("    # On one master at a time. This turns on everything above.".to_owned());
+            }
+            lines.push(format!("    {}", together[0].command));
+        }
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_config::cluster_settings::ClusterSettings;
+    use barque_config::{MasterConfig, overrides};
+
+    use super::*;
+
+    fn missing_in(defaults: u8, settings: &ClusterSettings) -> Vec<OptIn> {
+        let mut document = json!({
+            "id": 1, "name": "m1", "dataDir": "/d", "api": {"listen": "0.0.0.0:1"}, "defaults": defaults,
+            "cluster": {"listen": "0.0.0.0:2", "advertise": "m1:2"}, "tls": {"ca": "a", "certificate": "b", "key": "c"},
+        });
+        settings.check().unwrap();
+        settings.underlay(&mut document, std::path::Path::new("/d"));
+        let config = MasterConfig::parse(document).unwrap();
+        config.check().unwrap();
+        missing(defaults, &overrides::flags(&config))
+    }
+
+    #[test]
+    fn a_new_cluster_lacks_nothing_and_the_oldest_everything() {
+        assert!(missing_in(4, &ClusterSettings::for_new_cluster()).is_empty());
+        assert_eq!(missing_in(1, &ClusterSettings::default()).len(), generations::rows_after(0).count());
+    }
+
+    #[test]
+    fn each_printed_setting_is_valid_and_opts_in_to_its_row_only() {
+        let all = missing_in(1, &ClusterSettings::default());
+        for item in all.iter().filter(|item| !item.on_each_master) {
+            let mut settings = ClusterSettings::default();
+            let assignment = item.command.strip_prefix("barque cluster config set ").unwrap();
+            super::super::assign(&mut settings, assignment).unwrap();
+            let others = all.iter().map(|it| it.feature).filter(|it| *it != item.feature);
+            assert!(missing_in(1, &settings).iter().map(|it| it.feature).eq(others), "{assignment}");
+        }
+    }
+}
