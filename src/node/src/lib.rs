@@ -6,6 +6,7 @@
 //! here spares both a dependency on `barque-agent`.
 
 pub mod allowed_masters;
+mod config;
 pub mod dial_out;
 pub mod masters;
 pub mod options;
@@ -14,4 +15,5 @@ pub mod renewal;
 pub mod tls;
 mod tunnel;
 
+pub use config::NodeConfig;
 pub use options::Options;

@@ -224,7 +224,7 @@ fn duties(
             command: None,
         };
         duties.push(Arc::new(Fencing::new(fencing, nodes, sessions.liveness())));
-        duties.push(barque_scheduler::duty_enforcing_read_write_once(settings.scheduler.clone()));
+        duties.push(barque_scheduler::duty(settings.scheduler.clone().enforce_read_write_once(true)));
     } else {
         duties.push(barque_scheduler::duty(settings.scheduler.clone()));
     }
