@@ -21,7 +21,7 @@ const REBALANCE: &str = "barque.dev/rebalance";
 pub const BUDGETS: &str = "poddisruptionbudgets.policy";
 
 /// Why a Pod stays where it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
     /// It is unique, tied to its node, in a gang, or has devices.

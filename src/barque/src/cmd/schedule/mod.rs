@@ -19,7 +19,7 @@ use barque_process::{errln, outln};
 use barque_runtime::ObjectName;
 use barque_scheduler::explain::{Explanation, explain};
 use barque_scheduler::load::{LoadError, PATHS, load, objects};
-use barque_scheduler::moves::{Obstacle, Proposal, Strategy};
+use barque_scheduler::moves::{Proposal, Strategy};
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
 use barque_scheduler::rebalance::{Limits, Move};
@@ -186,19 +186,27 @@ pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
                 (true, true) => Strategy::EvictLosingData,
             };
             let limits = Limits { moves, gain_percent: gain, ..Limits::default() };
-            let done = rebalance(&Remote::open(&args.remote)?, profiles, limits, strategy, dry_run).await?;
+            let (mut done, kept) = rebalance(&Remote::open(&args.remote)?, profiles, limits, strategy, dry_run).await?;
+            match args.output {
+                Output::Text => done.extend(kept),
+                // Scripts repeat the command until the list is empty.
+                Output::Json => kept.iter().for_each(|Done { proposed, result }| {
+                    errln!("warning: {}/{} {result}", proposed.namespace, proposed.pod);
+                }),
+            }
             show(args.output, &done, |done| text::moves(done))
         }
     }
 }
 
+/// Returns the moves, and the Pods that would gain from one but must stay.
 async fn rebalance(
     remote: &Remote,
     profiles: Arc<Profiles>,
     limits: Limits,
     mut strategy: Strategy,
     dry_run: bool,
-) -> Result<Vec<Done>, ScheduleError> {
+) -> Result<(Vec<Done>, Vec<Done>), ScheduleError> {
     let mut all = fetch(remote, &PATHS).await?;
     match fetch(remote, &["/apis/apps/v1/deployments"]).await {
         Err(ScheduleError::Remote(RemoteError::Refused { code: 403, .. })) => {
@@ -212,7 +220,6 @@ async fn rebalance(
     let proposal = Proposal::new(all, profiles, limits, strategy)?;
     let mut done = Vec::new();
     for (proposed, surge) in proposal.moves {
-        let obstacle = surge.as_ref().err().copied();
         let result = match surge {
             Err(obstacle) => obstacle.to_string(),
             Ok(_) if dry_run => "would be evicted".to_owned(),
@@ -220,12 +227,10 @@ async fn rebalance(
                 moving::run(remote, &proposed, surge).await.map_or_else(|error| error.to_string(), str::to_owned)
             }
         };
-        done.push(Done { proposed, result, obstacle });
+        done.push(Done { proposed, result });
     }
-    for (proposed, obstacle) in proposal.skipped {
-        done.push(Done { proposed, result: text::skipped(obstacle), obstacle: Some(obstacle) });
-    }
-    Ok(done)
+    let kept = proposal.skipped.into_iter().map(|(proposed, why)| Done { proposed, result: text::skipped(why) });
+    Ok((done, kept.collect()))
 }
 
 fn print(text: &str) -> Result<(), ScheduleError> {
@@ -398,9 +403,6 @@ pub struct Done {
     pub proposed: Move,
     /// What came of it.
     pub result: String,
-    /// Why it was not attempted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub obstacle: Option<Obstacle>,
 }
 
 #[cfg(test)]

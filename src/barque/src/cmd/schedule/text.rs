@@ -78,7 +78,7 @@ pub fn moves(moves: &[Done]) -> String {
         return "no Pod would score significantly higher on another node\n".to_owned();
     }
     let mut rows = vec![["POD", "FROM", "TO", "WHY", "RESULT"].map(ToOwned::to_owned).to_vec()];
-    for Done { proposed, result, .. } in moves {
+    for Done { proposed, result } in moves {
         let pod = format!("{}/{}", proposed.namespace, proposed.pod);
         rows.push(vec![pod, proposed.from.clone(), proposed.to.clone(), proposed.reason.clone(), result.clone()]);
     }
