@@ -7,17 +7,14 @@ use std::collections::BTreeMap;
 
 use barque_admin::settings::Failure;
 use barque_config::cluster_settings::{ClusterSettings, LocalCopy, Trial};
-use barque_config::{Extensions, MasterConfig, ServerConfig, generations};
+use barque_config::{Extensions, MasterConfig, ServerConfig};
 use barque_master::error::ServerError;
 use barque_process::errors::chain;
 use barque_process::files::FileError;
-use barque_store::Snapshot;
-use barque_store::tables::DecodeError;
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
 use super::validation::{self, Loaded, Reload};
-use super::versions;
 
 /// Starts that may end in a crash or a power cut before a trial counts as failed.
 const MAX_STARTS: u32 = 3;
@@ -131,13 +128,6 @@ impl Active {
         (local.good.clone(), local.proposal.clone())
     }
 
-    /// Whether the cluster was created with this generation of defaults or a later one. It must be at least 5, which
-    /// is that of 0.4.0. Opting in does not count. `None` if the first version of the settings is no longer kept.
-    pub fn was_created_since(&self, snapshot: &Snapshot, generation: u8) -> Result<Option<bool>, DecodeError> {
-        let oldest = versions::all(snapshot)?.into_iter().next();
-        Ok(created_since(oldest, self.local().0, generation))
-    }
-
     /// What other masters compare their settings with.
     pub(crate) fn digests(&self) -> BTreeMap<String, String> {
         self.master.digests()
@@ -186,17 +176,6 @@ impl Active {
         written.map_err(|error| chain(&error))?;
         Ok(is_in_effect.then_some(overridden))
     }
-}
-
-fn created_since(oldest: Option<versions::Version>, local: Option<ClusterSettings>, generation: u8) -> Option<bool> {
-    let installed = match oldest {
-        Some(oldest) if oldest.version > 1 => return None,
-        Some(first) => (first.note == "install").then_some(first.settings),
-        // Not committed yet.
-        None => local,
-    };
-    let mut defaults = generations::rows_after(generation.saturating_sub(1)).filter_map(|row| row.setting);
-    Some(installed.is_some_and(|settings| defaults.any(|(option, _)| settings.get(option).is_some())))
 }
 
 #[cfg(test)]
@@ -248,21 +227,6 @@ mod tests {
         let active = start(dir.path());
         assert!(!active.config.auth.anonymous);
         assert!(active.failure.unwrap().error.contains("the cause"));
-    }
-
-    #[test]
-    fn only_the_installations_settings_tell_a_clusters_age() {
-        let new = ClusterSettings::for_new_cluster;
-        for (version, note, settings, expected) in [
-            (1, "install", new(), Some(true)),
-            (1, "install", anonymous(), Some(false)),
-            (1, "set", new(), Some(false)),
-            (2, "set", new(), None),
-        ] {
-            let oldest = versions::Version { version, note: note.to_owned(), settings, ..Default::default() };
-            assert_eq!(created_since(Some(oldest), Some(new()), 5), expected, "{version} {note}");
-        }
-        assert_eq!([None, Some(new())].map(|local| created_since(None, local, 5)), [Some(false), Some(true)]);
     }
 
     #[test]

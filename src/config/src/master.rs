@@ -3,11 +3,12 @@
 use std::ops::{Deref, DerefMut};
 
 use barque_input::Problem;
-use barque_settings::VolumesConfig;
+use barque_settings::{Defaults, VolumesConfig, generations};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::ceph::CephConfig;
+use crate::cluster_settings::ClusterSettings;
 use crate::file::{self, Failover, MasterFile, Volumes};
 use crate::images::ImagesConfig;
 use crate::nodes::NodesConfig;
@@ -50,6 +51,14 @@ impl MasterConfig {
     pub fn document(&self) -> Value {
         // Only a path that is not text cannot be encoded, and a configuration file is text.
         serde_json::to_value(self).unwrap_or_default()
+    }
+
+    /// The latest generation that the options [record](ClusterSettings::has_generation), or else `defaults`.
+    /// For a feature of generations 1 to 4, only `defaults` counts.
+    pub fn generation(&self) -> u8 {
+        let options = ClusterSettings::chosen_in(&self.document());
+        let mut later = u8::from(Defaults::LATEST) + 1..=generations::LATEST;
+        later.rfind(|number| options.has_generation(*number)).unwrap_or(self.defaults.into())
     }
 
     /// Whether `failover.rebalance` is on.

@@ -210,6 +210,12 @@ pub fn rows_after(generation: u8) -> impl Iterator<Item = &'static Row> {
     GENERATIONS.iter().filter(move |it| it.number > generation).flat_map(|it| it.rows)
 }
 
+/// The settings that record a generation from 5 on, as in [`Row::setting`].
+pub fn settings_through(generation: u8) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let rows = rows_after(Defaults::LATEST.into()).filter(move |row| row.feature.generation() <= generation);
+    rows.filter_map(|row| row.setting)
+}
+
 /// The options and sections that a master of this generation cannot read.
 pub fn options_after(generation: u8) -> impl Iterator<Item = &'static str> {
     GENERATIONS.iter().filter(move |it| it.number > generation).flat_map(|it| it.options).copied()

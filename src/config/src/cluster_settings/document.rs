@@ -147,6 +147,12 @@ impl ClusterSettings {
         settings
     }
 
+    /// Whether the cluster has a generation from 5 on: every option of its rows, and of those before, is on or off.
+    /// Only a master's file records the earlier generations, so they count as present.
+    pub fn has_generation(&self, number: u8) -> bool {
+        generations::settings_through(number).all(|(option, _)| self.get(option).is_some())
+    }
+
     /// The value of an option or a section, such as `loadBalancers.pools`.
     pub fn get(&self, option: &str) -> Option<&Value> {
         tree::get(&self.0, option)
