@@ -19,6 +19,7 @@ pub mod messages;
 pub mod network;
 pub mod notifications;
 pub mod operations;
+pub mod pace;
 mod refusal;
 pub mod reissue;
 pub mod remote;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_admin::messages::{Joining, NodeAdmission};
+use barque_admin::pace::Pace;
 use barque_admin::routes::JoinNode;
 use barque_agent::Options;
 use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
@@ -14,7 +15,7 @@ use barque_config::generations::Feature;
 use barque_config::{Defaults, NodeConfig};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{errln, files, outln};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::addresses::{Reach, add_name};
 use crate::config_file::{self, Detail};
@@ -25,8 +26,6 @@ use crate::master::Identity;
 
 /// The default of [`Spec::logs_listen`].
 pub const LOGS_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 10250);
-/// Between two polls for approval.
-const PAUSE: Duration = Duration::from_secs(2);
 
 /// A node to set up.
 #[derive(Debug)]
@@ -143,6 +142,7 @@ pub(crate) async fn request_certificate(
     let remote = bootstrap::connect(server, token).await?;
     let start = Instant::now();
     let mut told = false;
+    let mut pace = Pace::for_approval();
     loop {
         let body = Joining { asked: asked.clone(), replace: invitation.replaces.clone() };
         let waits_for = match invitation.post(&remote, JoinNode { body }).await? {
@@ -156,6 +156,6 @@ pub(crate) async fn request_certificate(
         if start.elapsed() > approval_timeout {
             return Err(RequestError::Refused(format!("timed out waiting for approval of {waits_for}")).into());
         }
-        sleep(PAUSE).await;
+        pace.pause().await;
     }
 }

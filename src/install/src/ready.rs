@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_config::ServerConfig;
 use barque_process::outln;
 use barque_raft::MemberRole;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::api;
 use crate::error::Error;
 use crate::systemd::Unit;
 
-const POLL: Duration = Duration::from_millis(300);
 /// Between two lines of progress.
 const REPORT_PERIOD: Duration = Duration::from_secs(10);
 /// Restarts after which waiting is pointless.
@@ -25,6 +25,7 @@ pub async fn wait(unit: &Unit, timeout: Duration, check: impl AsyncFn() -> Resul
     let restarts = async || unit.property("NRestarts").await.parse::<u32>().unwrap_or(0);
     let (start, before) = (Instant::now(), restarts().await);
     let mut reported = start;
+    let mut pace = Pace::quick();
     let reason = loop {
         let Err(reason) = check().await else { return Ok(()) };
         if restarts().await >= before + CRASH_LOOP {
@@ -37,7 +38,7 @@ pub async fn wait(unit: &Unit, timeout: Duration, check: impl AsyncFn() -> Resul
             outln!("  waiting: {reason}");
             reported = Instant::now();
         }
-        sleep(POLL).await;
+        pace.pause().await;
     };
     Err(Error::NotReady { unit: unit.name, reason, journal: unit.journal().await })
 }

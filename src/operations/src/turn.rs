@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use barque_admin::call::CallError;
-use tokio::time::{Instant, sleep};
+use barque_admin::pace::Pace;
+use tokio::time::Instant;
 
 use crate::Reporter;
 
 const TIMEOUT: Duration = Duration::from_mins(5);
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// Repeats the request that begins an operation while the masters say that it must wait.
 pub async fn in_turn<T>(output: &dyn Reporter, begin: impl AsyncFn() -> Result<T, CallError>) -> Result<T, CallError> {
     let (deadline, mut said) = (Instant::now() + TIMEOUT, String::new());
+    let mut pace = Pace::slow();
     loop {
         match begin().await {
             Err(CallError::Refused { code: 429, message, .. }) if Instant::now() < deadline => {
@@ -23,6 +24,6 @@ pub async fn in_turn<T>(output: &dyn Reporter, begin: impl AsyncFn() -> Result<T
             }
             outcome => return outcome,
         }
-        sleep(PAUSE).await;
+        pace.pause().await;
     }
 }

@@ -3,6 +3,7 @@
 //! A reason travels as a type or a code. Members up to 0.4.0 sent and stored some as text only, so a reader
 //! that finds no code asks here. The patterns describe released programs and never change.
 
+pub mod commands;
 pub mod kubernetes;
 pub mod releases;
 

@@ -1,16 +1,13 @@
 //! The requests about the backups of claims that `barque volume` and `barque cluster backup now` share.
 
-use std::time::Duration;
-
 use barque_admin::call::CallError;
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{ListVolumeBackups, TakeVolumeBackup};
 use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList};
 use barque_operations::volume::VolumeError;
 
 use crate::cmd::output::{Output, bytes};
-
-pub const POLL: Duration = Duration::from_millis(200);
 
 /// Either may be empty, for all.
 pub async fn fetch(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackupsList, CallError> {
@@ -25,11 +22,11 @@ pub async fn fetch_if_served(remote: &Remote) -> Result<ClaimBackupsList, CallEr
     }
 }
 
-/// The present state of a claim that exists. It waits out a change of leader.
-pub async fn poll(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackups, VolumeError> {
+/// The state of a claim that exists, after a pause. It waits out a change of leader.
+pub async fn poll(remote: &Remote, namespace: &str, claim: &str, pace: &mut Pace) -> Result<ClaimBackups, VolumeError> {
     let mut attempts = 0..10;
     loop {
-        tokio::time::sleep(POLL).await;
+        pace.pause().await;
         match fetch(remote, namespace, claim).await {
             Err(CallError::Http { .. } | CallError::Refused { code: 429 | 500.., .. }) if attempts.next().is_some() => {
             }
@@ -69,8 +66,9 @@ pub async fn take_all(
     for (ClaimBackups { namespace, claim, .. }, request) in claims.iter().zip(requested) {
         let wait = async {
             let number = request?.body.requested;
+            let mut pace = Pace::quick();
             loop {
-                match poll(remote, namespace, claim).await? {
+                match poll(remote, namespace, claim, &mut pace).await? {
                     state if state.served >= number => {
                         return state.failure.clone().map_or(Ok(state), |why| Err(VolumeError::Step(why)));
                     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_process::pidfile::{self, PidFile};
 use barque_process::run::SpawnUnbounded as _;
 use barque_process::{errln, errors, files};
@@ -14,7 +15,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::layout::CLEANUP_DIRECTORY;
 use super::{DOCKER_SOCKET, DevError, hosts, network, process, user_command};
@@ -103,11 +104,12 @@ pub async fn remove_containers(socket: &str, cluster_id: &str) {
 
 async fn wait_for_exit(dir: &Path) -> Result<(), DevError> {
     let deadline = Instant::now() + EXIT_TIMEOUT;
+    let mut pace = Pace::quick();
     while let Some(pid) = pidfile::running(dir) {
         if Instant::now() > deadline {
             return Err(pidfile::PidFileError::InUse { path: dir.to_owned(), pid: pid.to_string() }.into());
         }
-        sleep(process::POLL).await;
+        pace.pause().await;
     }
     Ok(())
 }

@@ -7,12 +7,13 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_process::pidfile::{self, PARENT_VARIABLE};
 use barque_process::run::SpawnUnbounded as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::DevError;
 use super::layout::{Member, Program};
@@ -21,8 +22,6 @@ use super::layout::{Member, Program};
 const STOP_GRACE: Duration = Duration::from_secs(15);
 /// Output of a member, in its data directory.
 pub const LOG_FILE: &str = "output.log";
-/// Pause between looks at a stopping process.
-pub const POLL: Duration = Duration::from_millis(50);
 /// Lines of its log that are shown when a member fails to start.
 const LOG_TAIL: usize = 5;
 
@@ -142,10 +141,11 @@ impl Processes {
                 signal(*pid, order);
             }
             let deadline = Instant::now() + STOP_GRACE;
+            let mut pace = Pace::quick();
             while Instant::now() < deadline && !waiting.is_empty() {
+                pace.pause().await;
                 self.reap();
                 waiting.retain(|pid| is_alive(*pid));
-                sleep(POLL).await;
             }
         }
         self.reap();

@@ -6,14 +6,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
+use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
 use barque_chaos::observer::Load;
 use barque_network::balancer::Holder;
 use futures::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::DrillError;
 use super::impact::Route;
@@ -31,7 +33,7 @@ const MAX_NODES: usize = 12;
 pub const START_TIMEOUT: Duration = Duration::from_mins(3);
 /// For a route to work once the Pods are ready.
 const ROUTE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Between two looks at the cluster.
+/// Between two samples of a measurement.
 pub const POLL: Duration = Duration::from_millis(250);
 const TRAEFIK: &str = "/apis/apps/v1/namespaces/kube-system/deployments/traefik";
 
@@ -48,9 +50,10 @@ pub struct Application {
 /// Repeats a check until it passes; after the timeout, its last error.
 pub async fn wait_for<T>(timeout: Duration, check: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let deadline = Instant::now() + timeout;
+    let mut pace = Pace::quick();
     loop {
         match check().await {
-            Err(_) if Instant::now() < deadline => sleep(POLL).await,
+            Err(_) if Instant::now() < deadline => pace.pause().await,
             result => return result,
         }
     }
@@ -260,8 +263,7 @@ fn belongs_to(nodes: &[Node], address: IpAddr) -> bool {
 /// Says which image a Pod of a list cannot pull.
 pub fn pull_failure(pods: &Value) -> Option<String> {
     let mut containers = pods.list("items").iter().flat_map(|pod| pod["status"].list("containerStatuses"));
-    let reasons = ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
-    let failed = containers.find(|container| reasons.contains(&container["state"]["waiting"].text("reason")))?;
+    let failed = containers.find(|container| Stuck::of_container(container).is_some_and(Stuck::is_image))?;
     Some(format!("cannot pull {}", failed.text("image")))
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::GetStatus;
 use barque_chaos::Fault::{CutLink, Flap, Hang, Kill, NoPeers, OneWay, Partition, PowerOff, Terminate, Throttle};
@@ -101,6 +102,7 @@ impl Cluster {
     /// As [`Self::settled`], and until so many voters can fail. A master that responds may still be unfit.
     pub async fn tolerating(entry: &Remote, failures: usize, deadline: Duration) -> Result<Self, DrillError> {
         let end = Instant::now() + deadline;
+        let mut pace = Pace::quick();
         loop {
             let look = tokio::time::timeout(LOOK_TIMEOUT, Self::look(entry)).await;
             let problem = match look.unwrap_or_else(|_| Err(entry.silent())) {
@@ -114,7 +116,7 @@ impl Cluster {
             if Instant::now() > end {
                 return Err(DrillError::Unfit(problem));
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            pace.pause().await;
         }
     }
 

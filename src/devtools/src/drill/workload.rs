@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -11,8 +12,6 @@ use super::DrillError;
 
 /// Until all of them run.
 const DEADLINE: Duration = Duration::from_mins(2);
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Starts Pods and waits until they run.
 ///
@@ -32,6 +31,7 @@ pub async fn start(entry: &Remote, namespace: &str, count: u32, image: &str) -> 
     });
     entry.json(Method::POST, &format!("/apis/apps/v1/namespaces/{namespace}/deployments"), Some(&deployment)).await?;
     let end = Instant::now() + DEADLINE;
+    let mut pace = Pace::quick();
     loop {
         let list = entry.json(Method::GET, &format!("/api/v1/namespaces/{namespace}/pods"), None).await?;
         let running = |pod: &&Value| pod["status"]["phase"] == "Running";
@@ -42,6 +42,6 @@ pub async fn start(entry: &Remote, namespace: &str, count: u32, image: &str) -> 
         if Instant::now() > end {
             return Err(DrillError::Unfit(format!("only {running} of the drill's {count} Pods run")));
         }
-        tokio::time::sleep(PAUSE).await;
+        pace.pause().await;
     }
 }

@@ -12,13 +12,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_admin::network::abridged;
+use barque_admin::pace::Pace;
 use barque_agent::docker::teardown;
 use barque_agent::options::RuntimeOptions;
+use barque_api::legacy;
 use barque_process::errors::chain;
 use barque_process::{errln, outln, pidfile};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use self::cluster::Cluster;
 use self::machine::Machine;
@@ -28,7 +30,6 @@ use crate::{detect, needrestart, systemd};
 
 /// As `TimeoutStopSec` of the units.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
-const POLL: Duration = Duration::from_millis(100);
 
 /// How to reset.
 #[derive(Debug)]
@@ -291,7 +292,7 @@ impl Plan {
         outln!("Removing master {} from the cluster", master.name);
         match cluster.remove_member(master.id).await {
             Ok(()) => Ok(true),
-            Err(error) => self.refuse(chain(&error).replace(" (it can be forced)", "")).map(|()| false),
+            Err(error) => self.refuse(legacy::commands::without_force_hint(&chain(&error))).map(|()| false),
         }
     }
 
@@ -385,11 +386,12 @@ async fn stop_holder(data_dir: &Path) -> Result<(), Error> {
     // It may have just exited; the lock tells.
     let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
     let start = Instant::now();
+    let mut pace = Pace::quick();
     while let Some(pid) = pidfile::running(data_dir) {
         if start.elapsed() > STOP_TIMEOUT {
             return Err(Error::StillRunning(pid));
         }
-        sleep(POLL).await;
+        pace.pause().await;
     }
     Ok(())
 }

@@ -32,7 +32,11 @@ pub(super) async fn open(source: &str, credentials: &Credentials, data_dir: Opti
     let successor = successor.map(|found| found.or_else(|| on_this_machine(data_dir?, &header)));
     let (newer, failure) = match successor.and_then(|found| found.map(|newer| newer.open(&key)).transpose()) {
         Ok(newer) => (newer.map(|it| (it.bundle, it.objects.into_last_seen(it.location))), None),
-        Err(error) => (None, Some(chain(&error).replace("; nothing was changed", ""))),
+        // Its own message says that nothing was changed, but the restore goes on.
+        Err(Error::Unusable { location, source }) => {
+            (None, Some(format!("cannot use {location}: {}", chain(&*source))))
+        }
+        Err(error) => (None, Some(chain(&error))),
     };
     let former = newer.as_ref().and_then(|(_, seen)| seen.recovery_key(&id).ok()?);
     let mut opened = chosen.open(&former.unwrap_or(key))?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
 use barque_admin::messages::{Status, UpgradeState};
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{Bytes, GetStatus, Raw, RecordUpgrade, TakeBackup, UpgradeAction, escape};
 use barque_admin::status::ClusterStatus;
@@ -11,13 +12,11 @@ use barque_process::errors;
 use barque_upgrade::{Action, Report};
 use http::Method;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::error::UpgradeError;
 use super::plan::{self, Service};
 
-/// Between two polls.
-pub const PAUSE: Duration = Duration::from_millis(500);
 /// How long a request is retried, and how long the cluster may take to become healthy.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -96,12 +95,13 @@ impl Api {
     /// Waits until a member may restart.
     pub async fn healthy(&self) -> Result<Status, UpgradeError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
+        let mut pace = Pace::quick();
         loop {
             let status = self.0.call_with(GetStatus {}, Options::new(POLL_TIMEOUT, RETRY_TIMEOUT)).await?.body;
             match plan::health_problem(&status.cluster) {
                 None => return Ok(status),
                 Some(problem) if Instant::now() >= deadline => return Err(UpgradeError::Unhealthy(problem)),
-                Some(_) => sleep(PAUSE).await,
+                Some(_) => pace.pause().await,
             }
         }
     }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_upgrade::{Action, Report, TrialState};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::api::{self, Api, PAUSE};
+use super::api::{self, Api};
 use super::error::UpgradeError;
 use super::plan::{self, Kind, Method, Service, Step};
 
@@ -49,6 +50,7 @@ async fn await_healthy(
 ) -> Result<(), UpgradeError> {
     let deadline = Instant::now() + timeout;
     let mut healthy_since: Option<(String, Instant)> = None;
+    let mut pace = Pace::quick();
     loop {
         let healthy = match api.poll(service).await {
             Err(error) => Err(api::explain(&error)),
@@ -71,7 +73,7 @@ async fn await_healthy(
             }
             Err(_) => healthy_since = None,
         }
-        sleep(PAUSE).await;
+        pace.pause().await;
     }
 }
 

@@ -7,6 +7,7 @@ mod error;
 
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::{CheckVolume, CleanUpVolume, CopyVolume};
 use barque_admin::volumes::{CheckMove, Progress};
@@ -14,19 +15,16 @@ use barque_api::volume_move::{MOVE, Move, Phase};
 use barque_api::{Object, node_volumes};
 use http::Method;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::api::{VOLUMES, claim_path, full_name, mounts, pod_path};
 pub use self::error::VolumeError;
 use crate::{Reporter, in_turn};
 
-const POLL: Duration = Duration::from_secs(1);
 /// How long a volume may stay busy, and a Pod may outlast its grace period.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(90);
 /// A master reports progress every second.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
-/// For a write that conflicts with a controller's.
-const WRITE_ATTEMPTS: usize = 10;
 
 /// Moves a claim's data to the node `to`, or with `cancel` undoes that. Returns the volume as it is then.
 pub async fn relocate(
@@ -79,7 +77,7 @@ impl Mover<'_> {
 
     /// Replaces the recorded move if it is still `from`.
     async fn record(&self, from: Option<&Move>, to: Option<&Move>) -> Result<(), VolumeError> {
-        for _ in 0..WRITE_ATTEMPTS {
+        for _ in 0..=Pace::MAX_CONFLICTS {
             let mut volume = self.volume().await?;
             // A move that has not begun yet was planned for the volume's node of that time.
             let has_left = from.is_none() && to.is_some_and(|to| node_volumes::node(&volume) != Some(to.from.as_str()));
@@ -232,12 +230,13 @@ impl Mover<'_> {
         for pod in &pods {
             self.output.note(&format!("Stopping Pod {}", full_name(pod)));
         }
+        let mut pace = Pace::slow();
         while let Some(first) = pods.first() {
             if begun.elapsed() > limit {
                 return Err(VolumeError::StillRunning(full_name(first)));
             }
             self.evict_held(&pods, moving).await?;
-            sleep(POLL).await;
+            pace.pause().await;
             pods = self.running_pods().await?;
         }
         Ok(())
@@ -246,6 +245,7 @@ impl Mover<'_> {
     /// Repeats a step while an agent still finds the volume in use.
     async fn step_when_idle(&self, moving: &Move) -> Result<(), VolumeError> {
         let deadline = Instant::now() + BUSY_TIMEOUT;
+        let mut pace = Pace::slow();
         loop {
             let result = self.step(moving).await;
             self.output.copied(None);
@@ -254,7 +254,7 @@ impl Mover<'_> {
                     // A scheduler that had not seen the move yet may have bound a Pod to the source.
                     let pods = self.running_pods().await?;
                     self.evict_held(&pods, moving).await?;
-                    sleep(POLL).await;
+                    pace.pause().await;
                 }
                 result => return result,
             }

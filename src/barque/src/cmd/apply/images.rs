@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::{INSPECTED, Image};
 use barque_api::stuck::Stuck;
@@ -10,16 +11,13 @@ use barque_process::errln;
 use futures::StreamExt as _;
 use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-const POLL: Duration = Duration::from_millis(200);
 /// For a node's first report about the Pod.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const PULL_TIMEOUT: Duration = Duration::from_mins(5);
 /// A wait that deserves an explanation.
 const SLOW: Duration = Duration::from_secs(5);
-/// For a quota to notice that a Pod is gone.
-const QUOTA_PAUSE: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 8;
 
 #[derive(Debug, PartialEq)]
@@ -54,9 +52,9 @@ pub async fn inspect(
     let outcomes: Vec<_> = futures::stream::iter(runs).buffered(CONCURRENCY).collect().await;
     for (inspection, outcome) in inspections.iter().zip(outcomes) {
         let outcome = match outcome? {
-            // The others may have used up a quota.
+            // The others may have used up a quota, which takes a moment to notice that they are gone.
             Outcome::Refused(_) if inspections.len() > 1 => {
-                sleep(QUOTA_PAUSE).await;
+                Pace::slow().pause().await;
                 run(remote, &pods, inspection).await?
             }
             outcome => outcome,
@@ -101,6 +99,7 @@ async fn run(remote: &Remote, pods: &str, inspection: &Inspection) -> Result<Out
 
 async fn wait(remote: &Remote, path: &str, image: &str) -> Result<Outcome, RemoteError> {
     let (started, mut is_explained) = (Instant::now(), false);
+    let mut pace = Pace::quick();
     loop {
         match remote.json(Method::GET, path, None).await {
             Ok(pod) => {
@@ -116,7 +115,7 @@ async fn wait(remote: &Remote, path: &str, image: &str) -> Result<Outcome, Remot
         if started.elapsed() >= SLOW && !std::mem::replace(&mut is_explained, true) {
             errln!("Waiting for a node to pull {image}.");
         }
-        sleep(POLL).await;
+        pace.pause().await;
     }
 }
 

@@ -245,7 +245,7 @@ fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> Ap
             legacy::releases::duplicate(message).map(|(object, first)| (object, origin(first)))
         {
             cluster.note(format!("{file}: {object}: already defined in {first}"));
-        } else if message.contains("Apply failed with") {
+        } else if legacy::commands::is_field_conflict(message) {
             cluster.note(format!("{file}: {message} (--force-conflicts takes over such fields)"));
         } else {
             cluster.note(format!("{file}: {message}"));

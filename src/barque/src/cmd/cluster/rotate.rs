@@ -7,6 +7,7 @@ use barque_admin::authority::OLD_KUBECONFIG_CAUSE;
 use barque_admin::call::{CallError, Reply};
 use barque_admin::findings::{Area, Finding};
 use barque_admin::messages::{Kubeconfig, Rotation};
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{GetCa, GetFullStatus, RotateCa, RotateKeys, Route};
 use barque_operations::{Reporter, in_turn};
@@ -18,8 +19,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::cmd::output::Output;
 
-/// Between two requests.
-const PAUSE: Duration = Duration::from_secs(1);
 /// A step that takes longer needs somebody.
 const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 /// Longer than the resync period of the controller that publishes the CA.
@@ -38,6 +37,7 @@ async fn follow<R: Route<Response = Rotation>>(
 ) -> Result<Reply<Rotation>, Box<dyn Error>> {
     let mut outcome = Ok(in_turn(&output, async || remote.call(step(true)).await).await?);
     let (mut last, mut since) = (String::new(), Instant::now());
+    let mut pace = Pace::slow();
     loop {
         match outcome {
             Ok(reply) => {
@@ -58,7 +58,7 @@ async fn follow<R: Route<Response = Rotation>>(
                 format!("{last}: timed out; check `barque cluster status`, then run this again to resume").into()
             );
         }
-        sleep(PAUSE).await;
+        pace.pause().await;
         outcome = remote.call(step(false)).await;
     }
 }
@@ -75,6 +75,7 @@ fn finish(output: Output, reply: &Reply<Rotation>) {
 /// A rotation does not wait for a bucket that fails, so the user must hear of it.
 async fn check_off_site(remote: &Remote, output: Output) {
     let deadline = Instant::now() + UPLOAD_TIMEOUT;
+    let mut pace = Pace::slow();
     while let Ok(status) = remote.call(GetFullStatus { full: true, bucket: false }).await {
         let mut findings = status.body.health.into_iter().flat_map(|health| health.findings);
         let Some(finding) = findings.find(|finding| finding.area == Area::OffSite) else { return };
@@ -82,7 +83,7 @@ async fn check_off_site(remote: &Remote, output: Output) {
             let Finding { problem, remedy, .. } = finding;
             return output.warn(&format!("no backup with the new keys may be in the bucket: {problem}; {remedy}"));
         }
-        sleep(PAUSE).await;
+        pace.pause().await;
     }
 }
 
@@ -107,6 +108,7 @@ pub async fn ca(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> {
 /// All steps that are left. The kubeconfig is read again for each, because a master renews it in between.
 pub async fn whole_ca(connection: &RemoteArgs, output: Output) -> Result<(), Box<dyn Error>> {
     let mut waiting_since: Option<Instant> = None;
+    let mut pace = Pace::slow();
     loop {
         let remote = Remote::open(connection)?;
         match ca_step(&remote, output).await {
@@ -133,7 +135,7 @@ pub async fn whole_ca(connection: &RemoteArgs, output: Output) -> Result<(), Box
                         .note("waiting for a kubeconfig with the new CA: unless a master renews yours, copy it again");
                     waiting_since = Some(Instant::now());
                 }
-                sleep(PAUSE).await;
+                pace.pause().await;
             }
             Err(error) => return Err(error),
         }
@@ -153,6 +155,7 @@ fn is_stale_kubeconfig(error: &(dyn Error + 'static)) -> bool {
 /// Waits until every namespace has the CAs that the masters trust.
 async fn await_pods(remote: &Remote) -> Result<(), Box<dyn Error>> {
     let (trusted, deadline) = (remote.stream(GetCa {}).await?.text().await?, Instant::now() + PUBLISH_TIMEOUT);
+    let mut pace = Pace::slow();
     loop {
         let list = remote.json(Method::GET, ROOT_CAS, None).await?;
         let mut all = list["items"].as_array().into_iter().flatten();
@@ -162,7 +165,7 @@ async fn await_pods(remote: &Remote) -> Result<(), Box<dyn Error>> {
                 format!("kube-root-ca.crt is outdated in the namespace {}", late["metadata"]["namespace"]).into()
             );
         }
-        sleep(PAUSE).await;
+        pace.pause().await;
     }
     sleep(PROJECTION_DELAY).await;
     Ok(())

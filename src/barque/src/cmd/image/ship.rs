@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
 use barque_admin::images::{ImageDefaults, ImageList, NewImage, Upload};
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{BeginImage, CommitImage, DeleteImage, GetImageDefaults, ListImages, Raw, WriteImage};
 use barque_images::saved::Saved;
@@ -28,7 +29,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 /// Chunks that are read and compressed ahead.
 const QUEUED_CHUNKS: usize = 4;
 const COMMIT_TIMEOUT: Duration = Duration::from_hours(1);
-const COMMIT_POLL: Duration = Duration::from_millis(100);
 const CLEANUP: Options<'static> = Options::new(Duration::from_secs(10), Duration::ZERO);
 
 /// `None` if the masters know nothing of shipped and pinned images. Every user may use this route, so a 403 is how
@@ -234,6 +234,7 @@ impl Shipment<'_> {
     async fn commit(&mut self, name: &Name, node: &str) -> Result<Vec<String>, ImageError> {
         let started = Instant::now();
         self.progress.show(&format!("loading it on {node}"));
+        let mut pace = Pace::quick();
         loop {
             let state = self.cluster.remote.call(CommitImage::request(name.to_string(), node.to_owned())).await?.body;
             self.warn(&state.warnings);
@@ -244,7 +245,7 @@ impl Shipment<'_> {
                 return Err(ImageError::TimedOut { progress: state.progress });
             }
             self.progress.show(&state.progress);
-            sleep(COMMIT_POLL).await;
+            pace.pause().await;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The requests and argument types that the commands share.
 
 use barque_admin::call::{CallError, Options, Reply};
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{Applied, ListReleases, ListRevisions, RevisionId, Revisions, RollBack};
 use barque_api::cron::go_duration;
@@ -11,8 +12,6 @@ use serde_json::Value;
 use super::error::ReleaseError;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// Of one update, which competes with the controllers' writes.
-const MAX_CONFLICTS: usize = 20;
 
 /// Accepts a duration.
 pub fn seconds(text: &str) -> Result<u64, &'static str> {
@@ -67,7 +66,7 @@ pub async fn update(remote: &Remote, path: &str, manager: &str, edit: impl Fn(&m
         edit(&mut object);
         match remote.json_with(Method::PUT, &target, Some(&object), Options::DEFAULT.repeatable()).await {
             Ok(_) => return Ok(()),
-            Err(CallError::Refused { code: 409, .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
+            Err(CallError::Refused { code: 409, .. }) if conflicts < Pace::MAX_CONFLICTS => conflicts += 1,
             Err(error) => return Err(error.into()),
         }
     }

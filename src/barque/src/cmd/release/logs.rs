@@ -1,23 +1,21 @@
 //! `barque logs`.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::legacy;
 use barque_process::errors::chain;
 use barque_process::{errln, outln, stdout};
 use clap::Args;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
-use tokio::time::sleep;
 
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, list, pod_path, text};
 
-/// How often new containers are looked for.
-const POLL: Duration = Duration::from_secs(1);
 /// A longer line is printed in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
@@ -80,7 +78,7 @@ fn logs_of(pod: &Value, previous: bool) -> Vec<Log> {
 async fn print(remote: &Remote, log: &Log, query: &str, last: &mut Option<Timestamp>) -> Result<(), RemoteError> {
     let (mut response, seen) = match remote.download(&format!("{}{query}", log.path)).await {
         // A rollout has deleted the Pod meanwhile.
-        Err(RemoteError::Refused { code: 404, message }) if message.starts_with("pods ") => return Ok(()),
+        Err(RemoteError::Refused { code: 404, message }) if legacy::commands::is_missing_pod(&message) => return Ok(()),
         response => (response?, *last),
     };
     let mut show = |line: &[u8]| {
@@ -118,6 +116,7 @@ enum Progress {
 async fn follow(args: &LogsArgs, mut pods: Vec<Value>, release: &Release, tail: &str) -> Result<(), ReleaseError> {
     let (mut known, mut streams) = (HashMap::<String, Progress>::new(), FuturesUnordered::new());
     let (remote, mut tail) = (&release.remote, tail);
+    let mut pace = Pace::slow();
     while stdout::failure().is_none() {
         for log in pods.iter().flat_map(|pod| logs_of(pod, false)) {
             let (mut last, warned) = match known.insert(log.id.clone(), Progress::Taken) {
@@ -138,7 +137,7 @@ async fn follow(args: &LogsArgs, mut pods: Vec<Value>, release: &Release, tail: 
         }
         tail = "";
         let look = async {
-            sleep(POLL).await;
+            pace.pause().await;
             let release = release.reopen(&args.scope).await?;
             Ok::<_, ReleaseError>(release.pods(&release.workloads(&args.workloads).await?).await?)
         };

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
-
-const INTERVAL: Duration = Duration::from_millis(500);
+use barque_admin::pace::Pace;
+use tokio::time::Instant;
 
 pub struct Poll {
     pub timeout: Duration,
     started: Instant,
-    pause: Duration,
+    /// `None` before the first round.
+    pace: Option<Pace>,
     is_extended: bool,
     shown: Vec<String>,
 }
 
 impl Poll {
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, started: Instant::now(), pause: Duration::ZERO, is_extended: true, shown: Vec::new() }
+        Self { timeout, started: Instant::now(), pace: None, is_extended: true, shown: Vec::new() }
     }
 
     /// Waits for the next round; false after the timeout. The first round always comes, and at once.
@@ -24,8 +24,10 @@ impl Poll {
         if !std::mem::take(&mut self.is_extended) && self.elapsed() >= self.timeout {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = INTERVAL;
+        match &mut self.pace {
+            Some(pace) => pace.pause().await,
+            None => self.pace = Some(Pace::quick()),
+        }
         true
     }
 

@@ -7,6 +7,7 @@ use barque_admin::call::{CallError, Options};
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::ONE_OFF;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
+use barque_api::legacy;
 use barque_api::world::World;
 use barque_process::errln;
 use barque_process::errors::chain;
@@ -92,7 +93,9 @@ fn state(pod: &Value) -> State {
     let conditions = list(pod, "/status/conditions");
     let unscheduled = conditions.iter().find(|it| it["type"] == "PodScheduled" && it["status"] == "False");
     match unscheduled.or_else(|| statuses().find_map(|it| it["state"].get("waiting"))).map(explain) {
-        Some(why) if why.contains("selector") => State::Waiting(format!("{why} (it needs an agent of 0.4.0 or later)")),
+        Some(why) if legacy::commands::is_selector_mismatch(&why) => {
+            State::Waiting(format!("{why} (it needs an agent of 0.4.0 or later)"))
+        }
         why => State::Waiting(why.unwrap_or_else(|| "no node has reported yet".to_owned())),
     }
 }

@@ -9,6 +9,7 @@ use barque_admin::routes::releases::{GetRevision, Phase, Revision, RevisionId};
 use barque_api::manifest::RevisionDetails;
 use barque_process::errors::chain;
 use serde::Deserialize as _;
+use tokio::time::Instant;
 
 use super::cluster::Cluster;
 use super::error::ReleaseError;
@@ -17,7 +18,7 @@ use super::poll::Poll;
 
 const ONE_ROUND: Options<'static> = Options::new(Duration::from_secs(15), Duration::ZERO);
 /// A new leader takes a moment to begin watching, which is not worth a warning.
-const UNWATCHED_POLLS: usize = 20;
+const UNWATCHED_GRACE: Duration = Duration::from_secs(10);
 /// Beyond the revision's own timeout. The leader retries a rollback for five minutes.
 const GRACE: Duration = Duration::from_mins(6);
 
@@ -61,7 +62,7 @@ fn verdict(cluster: &Cluster, decided: Revision, details: &RevisionDetails) -> R
 
 /// Prints each line of progress when it changes, and rides out failures of masters.
 async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, RevisionDetails), ReleaseError> {
-    let (mut poll, mut unwatched) = (Poll::new(GRACE), 0_usize);
+    let (mut poll, mut unwatched_since) = (Poll::new(GRACE), None::<Instant>);
     while poll.again().await {
         let request = GetRevision { namespace: id.namespace.clone(), name: id.name.clone(), revision: id.revision };
         let lines = match cluster.remote.call_with(request, ONE_ROUND).await {
@@ -73,13 +74,17 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
                 }
                 let own = revision.policy.timeout_seconds.saturating_add(revision.policy.stable_seconds);
                 poll.timeout = GRACE.saturating_add(Duration::from_secs(own));
-                unwatched = if details.is_unwatched { unwatched + 1 } else { 0 };
+                unwatched_since = details.is_unwatched.then(|| unwatched_since.unwrap_or_else(Instant::now));
+                let is_overdue = unwatched_since.is_some_and(|since| since.elapsed() >= UNWATCHED_GRACE);
                 let mut lines = progress(&revision);
-                lines.extend((unwatched >= UNWATCHED_POLLS).then(|| format!("Warning: {}", revision.message)));
+                lines.extend(is_overdue.then(|| format!("Warning: {}", revision.message)));
                 lines
             }
             Err(error @ CallError::Refused { code: 401 | 404, .. }) => return Err(error.into()),
-            Err(error) => vec![format!("Warning: {}; retrying", chain(&error))],
+            Err(error) => {
+                unwatched_since = None;
+                vec![format!("Warning: {}; retrying", chain(&error))]
+            }
         };
         poll.show(lines, |line| cluster.note(line));
     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::Object;
 use barque_process::errln;
@@ -10,9 +11,8 @@ use barque_scheduler::moves::{REPLACES, TIMEOUT};
 use barque_scheduler::rebalance::Move;
 use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-const POLL: Duration = Duration::from_millis(250);
 /// The leader's own timeout comes first.
 const MARGIN: Duration = Duration::from_mins(1);
 
@@ -31,8 +31,9 @@ pub async fn run(remote: &Remote, proposed: &Move, surge: Option<Object>) -> Res
     let created = remote.json(Method::POST, &pods, Some(&Value::Object(surge.0))).await?;
     let Some(name) = created["metadata"]["name"].as_str() else { return Ok("unknown: the response names no Pod") };
     let (new, deadline) = (format!("{pods}/{name}"), Instant::now() + TIMEOUT + MARGIN);
+    let mut pace = Pace::quick();
     while Instant::now() < deadline {
-        sleep(POLL).await;
+        pace.pause().await;
         // In this order, because the leader deletes the old Pod before it removes the label.
         match (metadata(remote, &new).await?, metadata(remote, &old).await?) {
             (_, None) => return Ok("evicted"),

@@ -1,5 +1,8 @@
 //! `barque volume restore`. The leader does the work, so the command only asks and waits.
 
+use std::time::Duration;
+
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{CancelVolumeRestore, RestoreVolume};
 use barque_admin::volume_backups::{ClaimBackups, RestoreRequest, VolumeBackup};
@@ -16,9 +19,9 @@ use crate::cmd::claim_backups;
 use crate::cmd::output::Output;
 
 /// For the leader to make a new claim's volume.
-const BINDING_POLLS: usize = 150;
+const BINDING_TIMEOUT: Duration = Duration::from_secs(30);
 /// For a controller to replace the Pod that a restore has deleted.
-const POD_POLLS: usize = 25;
+const POD_TIMEOUT: Duration = Duration::from_secs(5);
 /// A database may need a few attempts to accept connections.
 const LOAD_ATTEMPTS: u32 = 3;
 
@@ -90,9 +93,11 @@ pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<
 
 /// Follows the load of a dump by the claim's Pod, or says that none has happened.
 async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Output) -> Result<(), VolumeError> {
-    let (mut without_pod, mut has_begun) = (0..POD_POLLS, false);
+    let (mut without_pod, mut has_begun) = (Duration::ZERO, false);
+    let mut pace = Pace::quick();
     loop {
-        let found = claim_backups::poll(remote, namespace, claim).await?;
+        let before = pace.paused();
+        let found = claim_backups::poll(remote, namespace, claim, &mut pace).await?;
         if found.restored.is_none() {
             return Err(VolumeError::Step("the restore was cancelled".to_owned()));
         }
@@ -106,7 +111,10 @@ async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Ou
         if lineage.has_loader && !std::mem::replace(&mut has_begun, true) {
             output.note("Loading the dump once its Pod runs; this goes on if the command is interrupted");
         }
-        if lineage.loading.is_none() || (!lineage.has_loader && without_pod.next().is_none()) {
+        if !lineage.has_loader {
+            without_pod += pace.paused().saturating_sub(before);
+        }
+        if lineage.loading.is_none() || without_pod > POD_TIMEOUT {
             found.problem.iter().for_each(|problem| output.note(format!("Warning: {problem}")));
             return Ok(());
         }
@@ -145,7 +153,8 @@ async fn create_claim(
     }
     let path = claim_path(&owner.namespace, "");
     remote.json(Method::POST, path.trim_end_matches('/'), Some(&claim)).await?;
-    for _ in (0..BINDING_POLLS).filter(|_| node.is_some()) {
+    let mut pace = Pace::quick();
+    while node.is_some() && pace.paused() < BINDING_TIMEOUT {
         let Some(claim) = api::get(remote, &claim_path(&owner.namespace, name)).await? else { break };
         if !claim.text(&["spec", "volumeName"]).is_empty() {
             return Ok(());
@@ -153,7 +162,7 @@ async fn create_claim(
         if claim.annotation("volume.kubernetes.io/selected-node").is_none() {
             break;
         }
-        tokio::time::sleep(claim_backups::POLL).await;
+        pace.pause().await;
     }
     node.map_or(Ok(()), |_| Err(VolumeError::Unprovisioned(format!("{name} -n {}", owner.namespace))))
 }
@@ -166,9 +175,10 @@ async fn wait(
     id: Option<String>,
     output: Output,
 ) -> Result<bool, VolumeError> {
+    let mut pace = Pace::quick();
     let mut shown = None;
     loop {
-        let found = claim_backups::poll(remote, namespace, claim).await?;
+        let found = claim_backups::poll(remote, namespace, claim, &mut pace).await?;
         let Some(restore) = found.restore else {
             // The restore into a new claim has that claim's UID.
             let is_done = found.restored.is_some() && found.restored == id.or(found.claim_uid);

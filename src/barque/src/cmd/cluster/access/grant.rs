@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::routes::escape;
 use barque_admin::user_kubeconfig::Template;
@@ -29,7 +30,6 @@ const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 /// Random characters in a grant's id.
 const ID_LENGTH: usize = 10;
 const SIGNING_TIMEOUT: Duration = Duration::from_mins(1);
-const SIGNING_POLL: Duration = Duration::from_millis(200);
 
 /// Options of `barque cluster access grant`.
 #[derive(Debug, Args)]
@@ -197,6 +197,7 @@ async fn issue(remote: &Remote, id: &str, request: String, seconds: u64) -> Resu
     });
     api::create(remote, CSRS, &json!({"metadata": {"name": id}, "spec": spec})).await?;
     let (path, deadline) = (format!("{CSRS}/{id}"), Instant::now() + SIGNING_TIMEOUT);
+    let mut pace = Pace::quick();
     while Instant::now() < deadline {
         let mut csr = api::send(remote, Method::GET, &path, None).await?;
         // `create` takes a conflict for its own retry, and approving another request would sign any name.
@@ -219,7 +220,7 @@ async fn issue(remote: &Remote, id: &str, request: String, seconds: u64) -> Resu
             // After a conflict, the next round sees what changed.
             api::tolerate(409, api::send(remote, Method::PUT, &format!("{path}/approval"), Some(&csr)).await)?;
         }
-        tokio::time::sleep(SIGNING_POLL).await;
+        pace.pause().await;
     }
     Err(AccessError::NotIssued("timed out; only a leader that has the CA key signs".to_owned()))
 }

@@ -4,22 +4,23 @@
 use std::time::Duration;
 
 use barque_admin::call::CallError;
+use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{ChangeSettings, ConfirmSettings};
 use barque_admin::settings::{Accepted, CONFIRM_SECONDS, Change, Confirmation, Progress};
+use barque_api::legacy;
 use barque_config::cluster_settings::ClusterSettings;
 use barque_config::generations;
 use barque_process::errln;
 use barque_process::errors::chain;
 use clap::Args;
 use serde_json::json;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::api::{self, Version};
 use super::error::SettingsError;
 use crate::cmd::output::Output;
 
-const POLL_PERIOD: Duration = Duration::from_millis(500);
 /// For one poll. A virtual IP that is gone leaves a connection hanging.
 const POLL_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -48,8 +49,7 @@ pub struct Rollout {
 
 /// The option of this version that a master refused as unknown. 0.3.0 says so only in its text.
 fn too_new(refusal: &str) -> Option<&'static str> {
-    let says = |name: &str, what: &str| refusal.contains(&format!("{name}: {what}"));
-    generations::options_after(0).find(|name| says(name, "is unknown") || says(name, "unknown field"))
+    generations::options_after(0).find(|name| legacy::commands::is_unknown_option(refusal, name))
 }
 
 impl Rollout {
@@ -117,6 +117,7 @@ impl Rollout {
         }
         let deadline = Instant::now() + Duration::from_secs(self.change.timeout.into());
         let (mut remote, mut state) = (Remote::open(&self.connection)?, "waiting for the masters".to_owned());
+        let mut pace = Pace::quick();
         loop {
             let polled = timeout(POLL_TIMEOUT, poll(&remote, accepted)).await;
             let news = match polled {
@@ -142,7 +143,7 @@ impl Rollout {
                 self.output.note(&news);
                 state = news;
             }
-            sleep(POLL_PERIOD).await;
+            pace.pause().await;
         }
     }
 }

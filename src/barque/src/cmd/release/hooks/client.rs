@@ -4,6 +4,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::escape;
 use barque_admin::routes::releases::{Applied, Apply};
+use barque_api::legacy;
 use barque_api::validation::Fields as _;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -76,7 +77,11 @@ impl Client<'_> {
     pub async fn differs(&self, object: &Value) -> Result<bool, CallError> {
         let (forced, is_job) = (Self { force: true, ..*self }, object["kind"] == "Job");
         match forced.apply(std::slice::from_ref(object), true).await {
-            Err(CallError::Refused { code: 422, message, .. }) if !is_job || message.contains("immutable") => Ok(true),
+            Err(CallError::Refused { code: 422, message, .. })
+                if !is_job || legacy::commands::is_immutable(&message) =>
+            {
+                Ok(true)
+            }
             applied => Ok(applied?.items.iter().any(|item| !is_job && item.result != "unchanged")),
         }
     }

@@ -3,14 +3,12 @@
 
 use barque_admin::call::CallError;
 use barque_api::hooks::entries;
+use barque_api::legacy;
 use barque_api::validation::Fields as _;
 use serde_json::{Value, json};
 
 use super::client::Client;
 use super::plan::{BEFORE_CREATION, POLICY, is_deleted, is_task};
-
-/// How validation says that a field cannot be updated.
-const IMMUTABLE: [&str; 5] = ["immutable", "cannot change", "may not change", "may not be changed", "updates to "];
 
 fn renamed(hook: &Value) -> Value {
     let (mut trial, old) = (hook.clone(), hook["metadata"].text("name"));
@@ -36,7 +34,7 @@ pub async fn replaces(client: Client<'_>, hook: &Value, live: &Value, others: &[
         let may_delete = is_deleted(hook, BEFORE_CREATION);
         let must_delete = match forced.apply(&with(hook.clone()), true).await {
             Err(CallError::Refused { code: 422, message, .. })
-                if may_delete && IMMUTABLE.iter().any(|it| message.contains(*it)) =>
+                if may_delete && legacy::commands::forbids_update(&message) =>
             {
                 true
             }

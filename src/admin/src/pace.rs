@@ -1,0 +1,79 @@
+//! How often a command polls, and how often it retries a conflict.
+//!
+//! The caller keeps its own timeout. [`Remote`](crate::remote::Remote) retries each single request.
+
+use std::time::Duration;
+
+use barque_model::backoff::Backoff;
+
+/// The pauses of one wait.
+#[derive(Debug)]
+pub struct Pace {
+    backoff: Backoff,
+    last: Duration,
+    paused: Duration,
+}
+
+impl Pace {
+    /// Retries of an update that conflicts with other writes. Each reads the object again, so it needs no pause.
+    pub const MAX_CONFLICTS: usize = 20;
+
+    /// The usual pace: quick at first, then twice a second.
+    pub fn quick() -> Self {
+        Self::between(Duration::from_millis(100), Duration::from_millis(500))
+    }
+
+    /// For rounds that write, print, or are expensive for the masters.
+    pub fn slow() -> Self {
+        Self::between(Duration::from_secs(1), Duration::from_secs(1))
+    }
+
+    /// For a person's approval, which many machines may wait for at once.
+    pub fn for_approval() -> Self {
+        Self::between(Duration::from_secs(1), Duration::from_secs(2))
+    }
+
+    fn between(initial: Duration, max: Duration) -> Self {
+        Self { backoff: Backoff::new(initial, max), last: Duration::ZERO, paused: Duration::ZERO }
+    }
+
+    /// Sleeps until the next round.
+    pub async fn pause(&mut self) {
+        tokio::time::sleep(self.advance()).await;
+    }
+
+    /// The sum of the pauses so far, for a timeout that slow requests must not use up.
+    pub fn paused(&self) -> Duration {
+        self.paused
+    }
+
+    fn advance(&mut self) -> Duration {
+        self.last = self.backoff.next(self.last);
+        self.paused += self.last;
+        self.last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_to_a_cap_and_add_up() {
+        for (mut pace, millis) in [
+            (Pace::quick(), [100_u128, 200, 400, 500, 500]),
+            (Pace::slow(), [1_000; 5]),
+            (Pace::for_approval(), [1_000, 2_000, 2_000, 2_000, 2_000]),
+        ] {
+            assert_eq!(millis.map(|_| pace.advance().as_millis()), millis);
+            assert_eq!(pace.paused().as_millis(), millis.iter().sum::<u128>());
+        }
+    }
+
+    #[tokio::test]
+    async fn the_first_pause_sleeps_too() {
+        let started = tokio::time::Instant::now();
+        Pace::quick().pause().await;
+        assert!(started.elapsed() >= Duration::from_millis(100));
+    }
+}
