@@ -1,6 +1,7 @@
 //! What is wrong with a cluster. `cluster status`, `doctor`, the production checklist, the console and
 //! the alerts all show these findings, which the masters make.
 
+mod advisory;
 mod backups;
 
 use std::collections::BTreeMap;
@@ -118,6 +119,9 @@ pub struct Finding {
     /// The workloads that lack replicas because of it, in a line.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub impact: String,
+    /// It is not in `problems`, and so does not fail `status --check`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub advisory: bool,
 }
 
 /// Nodes, users and other servers write parts of the texts, which end up on a terminal.
@@ -141,6 +145,7 @@ impl Finding {
             since: None,
             objects: Vec::new(),
             impact: String::new(),
+            advisory: false,
         }
     }
 
@@ -174,7 +179,7 @@ impl Finding {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Health {
-    /// Everything in `problems`, in the same order.
+    /// Everything in `problems`, in the same order, and then the advisory ones.
     pub findings: Vec<Finding>,
     /// The state of some areas, in a line each.
     pub summary: BTreeMap<Area, String>,

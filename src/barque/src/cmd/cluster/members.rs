@@ -211,7 +211,7 @@ async fn show_status(remote: &Remote, output: Output, check: bool, applications:
         _ if applications && json.get("applications").is_none() => {
             Err("the master is too old to check applications".into())
         }
-        (_, _, Some(health)) if applications && !health.applications.is_empty() => {
+        (_, _, Some(health)) if applications && health.applications.iter().any(|it| it.severity > Severity::Info) => {
             Err("an application needs attention".into())
         }
         _ => Ok(()),
@@ -416,6 +416,14 @@ fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {
             out.push_str(&details(finding));
         }
     }
+    for finding in findings.iter().filter(|it| it.advisory) {
+        let until = if finding.severity == Severity::Info {
+            ""
+        } else {
+            " until you opt in; see `barque cluster config defaults`"
+        };
+        let _ = writeln!(out, "! {}\n{}  advisory: --check ignores it{until}", finding.problem, details(finding));
+    }
     out
 }
 
@@ -599,6 +607,9 @@ mod tests {
         assert!(lines[5].contains("follower (silent)"), "{text}");
         assert_eq!(lines[6..], ["! m2 does not answer", "  fix: start it"]);
         assert!(lines.iter().all(|line| line.len() < 140), "{text}");
+        let mut hint = Finding::new(Area::Nodes, "n1 flaps", "wait").coded("NodeUnreliable", Severity::Info);
+        hint.advisory = true;
+        assert!(status_text(&status, &[hint]).ends_with("! n1 flaps\n  fix: wait\n  advisory: --check ignores it\n"));
         let _: BTreeMap<String, Value> = serde_json::from_value(serde_json::to_value(&status).unwrap()).unwrap();
     }
 

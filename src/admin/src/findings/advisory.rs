@@ -1,0 +1,59 @@
+//! Which findings do not fail `status --check`. A new check must not fail the scripts of a cluster that works as it did.
+
+use super::{Health, Severity};
+
+/// The other info findings have always failed the check, and scripts wait for them to end.
+const HINTS: [&str; 3] = ["DataOutsideClaims", "FailoverBlocked", "NodeUnreliable"];
+/// These mean no outage unless they are critical, as when a workload has no replica left.
+const EARLY_WARNINGS: [&str; 8] = [
+    "NoCapacity",
+    "NodeCondition",
+    "NodeCordoned",
+    "NodeDiskLow",
+    "NodeOutOfService",
+    "NodeTainted",
+    "VolumeClientMissing",
+    "WebhookFailing",
+];
+/// The first generation in which early warnings are problems.
+const STRICT_GENERATION: u8 = 5;
+
+impl Health {
+    /// Marks the findings that are advisory in a cluster of this generation, and puts them last.
+    pub fn mark_advisory(&mut self, generation: u8) {
+        for finding in &mut self.findings {
+            let code = finding.code.as_str();
+            finding.advisory = match finding.severity {
+                Severity::Info => HINTS.contains(&code),
+                Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
+                Severity::Critical => false,
+            };
+        }
+        self.findings.sort_by_key(|finding| finding.advisory);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::findings::{Area, Finding};
+
+    #[test]
+    fn outages_and_unfinished_operations_are_problems_in_every_generation() {
+        for (code, severity, expected) in [
+            ("DataOutsideClaims", Severity::Info, [true, true]),
+            ("NodeDiskLow", Severity::Warning, [true, false]),
+            ("NodeDiskLow", Severity::Critical, [false, false]),
+            ("MasterUnfit", Severity::Warning, [false, false]),
+            ("OperationUnfinished", Severity::Info, [false, false]),
+        ] {
+            let mut health = Health::default();
+            health.findings.push(Finding::new(Area::Nodes, "", "").coded(code, severity));
+            let marked = [4, 5].map(|generation| {
+                health.mark_advisory(generation);
+                health.findings[0].advisory
+            });
+            assert_eq!(marked, expected, "{code} {severity}");
+        }
+    }
+}
