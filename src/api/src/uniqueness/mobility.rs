@@ -5,7 +5,7 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, PersistentVolume, PodSpec};
 
-use crate::volume_properties::{Properties, Reach, SHARED_PATHS};
+use crate::volume_properties::{Properties, Reach, SCRATCH_REMEDY, SHARED_PATHS};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
@@ -28,7 +28,8 @@ impl fmt::Display for Tie {
             Self::Selector => formatter.write_str("its node selector or affinity admits only this node"),
             Self::HostPath(path) => write!(
                 formatter,
-                "hostPath {path} is on the node's own disk; if all nodes share it, list it in {SHARED_PATHS}"
+                "hostPath {path} is on the node's own disk; if all nodes share it, list it in {SHARED_PATHS}; \
+                 {SCRATCH_REMEDY}"
             ),
         }
     }

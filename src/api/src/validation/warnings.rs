@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
 use super::{Fields, Path};
@@ -14,6 +15,7 @@ use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
 use crate::resource::{differ_beyond_status, spec_or_annotations_differ};
+use crate::volume_properties::{SCRATCH_REMEDY, fenced_data};
 
 type Warnings = Vec<String>;
 
@@ -450,7 +452,25 @@ fn pod_spec(spec: &Value, metadata: &Value, of: Option<&Path>) -> Warnings {
     pod_addresses(&mut found, spec, &spec_path);
     found.extend(unsupported(spec, of));
     found.extend(failover_value(annotations.at(fencing::ANNOTATION).as_str(), &metadata_path));
+    found.extend(fenced_host_paths(spec, annotations, &spec_path));
     found
+}
+
+/// Barque's own: host paths that may keep a fenced Pod from failing over. Only its node can tell.
+fn fenced_host_paths(spec: &Value, annotations: &Value, spec_path: &Path) -> Warnings {
+    if annotations.text(fencing::ANNOTATION) != fencing::FENCE {
+        return Vec::new();
+    }
+    let pod = serde_json::json!({"metadata": {"annotations": annotations}, "spec": spec});
+    // Validation reports what cannot be decoded.
+    let Ok(pod) = serde_json::from_value::<Pod>(pod) else { return Vec::new() };
+    let warning = |path: &str| {
+        format!(
+            "{spec_path}.volumes: the Pod does not fail over if hostPath {path:?} is on its node's own disk; \
+             {SCRATCH_REMEDY}"
+        )
+    };
+    fenced_data(&pod, []).into_iter().map(warning).collect()
 }
 
 /// Barque's own: a value that does not opt in. It is no error, because a ReplicaSet that was
@@ -774,6 +794,19 @@ mod tests {
         let set = object(json!({"spec": {"template": annotated("Fence")}}));
         assert!(stateful_set(&set, None)[0].starts_with("spec.template.metadata.annotations[barque.dev/failover]"));
         assert!(stateful_set(&right, None)[0].contains("has no effect here"));
+    }
+
+    #[test]
+    fn a_host_path_that_may_block_a_failover_is_warned_of_until_it_is_listed() {
+        for (listed, expected) in [("", 1), ("/cache", 0)] {
+            let annotations = json!({fencing::ANNOTATION: "fence", "barque.dev/shared-paths": listed});
+            let spec = json!({
+                "containers": [{"name": "a", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}],
+                "volumes": [{"name": "v", "hostPath": {"path": "/cache"}}],
+            });
+            let set = object(json!({"spec": {"template": {"metadata": {"annotations": annotations}, "spec": spec}}}));
+            assert_eq!(stateful_set(&set, None).len(), expected, "{listed}");
+        }
     }
 
     #[test]

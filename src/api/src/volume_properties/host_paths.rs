@@ -7,8 +7,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::fencing::opts_in;
 
-/// Annotation of a Pod or PersistentVolume: comma-separated directories that have the same content on every node.
+/// Annotation of a Pod or PersistentVolume: comma-separated directories that have the same content on every node,
+/// or whose content may be lost.
 pub const SHARED_PATHS: &str = "barque.dev/shared-paths";
+/// How a fenced Pod fails over although it writes to a path on its node's own disk.
+pub const SCRATCH_REMEDY: &str = "if its data may be lost, use an emptyDir, \
+                                  or list the path in the Pod template's annotation barque.dev/shared-paths";
 
 /// What is at or below these belongs to the machine, and mounts come and go there.
 const SYSTEM_PATHS: &[&str] = &[

@@ -10,8 +10,8 @@ mod tests;
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 
 pub use self::host_paths::{
-    SHARED_PATHS, data_path, fenced_data, fenced_volumes, is_declared_shared, is_share, is_system_path, share_name,
-    shared_paths,
+    SCRATCH_REMEDY, SHARED_PATHS, data_path, fenced_data, fenced_volumes, is_declared_shared, is_share, is_system_path,
+    share_name, shared_paths,
 };
 pub use self::node::{AUTOMOUNT, Backing, Client, NodeStorage};
 
