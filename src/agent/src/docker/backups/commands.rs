@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::{Instant, timeout_at};
 
-use super::shell::{with_pipefail, words};
+use super::shell::{failure_note, with_pipefail, words};
 use super::{TaskError, blocking};
 use crate::engine::{Engine, exec, labels, message};
 use crate::pods::model::{Desired, claim};
@@ -187,8 +187,9 @@ pub(super) async fn output(
     let StartExecResults::Attached { output, .. } = engine.docker.start_exec(&id, None).await? else {
         return Err(TaskError::Refused(format!("the output of {COMMAND} cannot be read")));
     };
+    let note = failure_note(command);
     let start = (engine.clone(), id, output, Vec::new(), true);
-    let chunks = futures::stream::try_unfold(start, |(engine, id, mut output, mut errors, is_empty)| async move {
+    let chunks = futures::stream::try_unfold(start, move |(engine, id, mut output, mut errors, is_empty)| async move {
         let failed = |error: bollard::errors::Error| format!("{COMMAND} failed: {}", message(&error));
         while let Some(chunk) = output.next().await {
             match chunk.map_err(failed)? {
@@ -202,7 +203,7 @@ pub(super) async fn output(
         match exec::exit_code(&engine, &id).await.map_err(failed)? {
             0 if is_empty => Err(format!("{COMMAND} has printed nothing")),
             0 => Ok(None),
-            code => Err(exited(COMMAND, code, &errors)),
+            code => Err(exited(COMMAND, code, &errors) + note),
         }
     });
     Ok(bounded(chunks.boxed(), max_bytes, Instant::now() + Duration::from_hours(COMMAND_HOURS)))

@@ -6,6 +6,15 @@ const WITH_PIPEFAIL: &str = r#"if (set -o pipefail) 2>/dev/null; then exec "$0" 
 if command -v bash >/dev/null; then exec bash --posix -O xpg_echo +B -o pipefail "$@"; fi
 exec "$0" "$@""#;
 
+/// What the failure of such a command line adds to its message.
+pub(super) fn failure_note(words: &[String]) -> &'static str {
+    if words.iter().any(|word| word == WITH_PIPEFAIL || word == "pipefail") {
+        " (a pipeline fails if any part does; if a part's failure is harmless, write it as `{ PART || true; }`)"
+    } else {
+        ""
+    }
+}
+
 /// A JSON list of words, or else a script.
 pub(super) fn words(text: &str) -> Vec<String> {
     serde_json::from_str(text).unwrap_or_else(|_| ["/bin/sh", "-c", text].map(str::to_owned).to_vec())
@@ -54,5 +63,12 @@ mod tests {
         assert_eq!(output("echo '$0  \"a\"' | cat").unwrap().trim(), "$0  \"a\"");
         assert_eq!(output(r#"["sh", "-c", "echo $0 $1 | cat", "a", "b"]"#).unwrap().trim(), "a b");
         assert_eq!(with_pipefail(r#"["dump", "a|b"]"#), ["dump", "a|b"]);
+    }
+
+    #[test]
+    fn only_a_pipeline_gets_the_note_and_its_remedy_works() {
+        assert_eq!(failure_note(&with_pipefail("false")), "");
+        assert!(failure_note(&with_pipefail("yes | head -1")).contains("{ PART || true; }"));
+        assert_eq!(output("{ yes || true; } | head -1").unwrap().trim(), "y");
     }
 }
