@@ -190,7 +190,7 @@ pub async fn run(args: DevArgs) -> Result<(), DevError> {
     }
     hosts::check(&args)?;
     let on_hosts = args.hosts.is_some();
-    let with_docker = args.agents() > 0 && (on_hosts || preflight::has_docker().await?);
+    let with_docker = args.agents() > 0 && (on_hosts || preflight::has_docker(&args, &dir).await?);
     let local_docker = with_docker && !on_hosts;
     let containers_reach = if local_docker { barque_agent::docker_host_address(DOCKER_SOCKET).await } else { None };
     cleanup::wait(&dir).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use barque_config::MasterOverlay;
 use barque_process::pidfile::{self, PidFileError};
-use barque_process::{files, inherited};
+use barque_process::{errln, files, inherited};
 use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
@@ -55,13 +55,18 @@ impl From<Refusal> for DevError {
     }
 }
 
-/// Whether the machine has a Docker engine. One that exists but cannot be used is an error.
-pub async fn has_docker() -> Result<bool, DevError> {
+/// Whether the machine has a Docker engine. One that exists but cannot be used is an error,
+/// unless the cluster's nodes are simulated already.
+pub async fn has_docker(args: &DevArgs, dir: &Path) -> Result<bool, DevError> {
     if timeout(DOCKER_TIMEOUT, barque_agent::docker_available(DOCKER_SOCKET)).await == Ok(true) {
         return Ok(true);
     }
     match UnixStream::connect(DOCKER_SOCKET).await.map_err(|error| error.kind()) {
         Err(ErrorKind::NotFound) => Ok(false),
+        _ if !args.fresh && was_simulated(dir)? == Some(true) => {
+            errln!("warning: Docker at {DOCKER_SOCKET} cannot be used; this cluster's nodes stay simulated");
+            Ok(false)
+        }
         Err(ErrorKind::PermissionDenied) => Err(Refusal::DockerDenied.into()),
         _ => Err(Refusal::DockerDown.into()),
     }

@@ -1,6 +1,7 @@
 //! The command of `--run`. It shares the terminal, and so the process group, with `barque dev`.
 //! An environment variable therefore marks the processes that it starts.
 
+use barque_process::errln;
 use barque_process::run::SpawnUnbounded as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getsid};
@@ -26,11 +27,15 @@ pub fn terminate(id: u64) {
     let (Ok(session), Ok(entries)) = (getsid(None), std::fs::read_dir("/proc")) else { return };
     let marker = format!("{MARKER}={id}");
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw);
+    let mut stopped = 0_usize;
     for pid in pids.filter(|pid| getsid(Some(*pid)) == Ok(session)) {
         // The process may end at any time.
         let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         if environment.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes()) {
-            let _ = kill(pid, Signal::SIGTERM);
+            stopped += usize::from(kill(pid, Signal::SIGTERM).is_ok());
         }
+    }
+    if stopped > 0 {
+        errln!("barque dev: sent SIGTERM to {stopped} process(es) that --run left; start one with `setsid` to keep it");
     }
 }
