@@ -1,5 +1,8 @@
 //! Why a Pod does not run: the one list of the `reason` codes that nodes report. The names are the kubelet's.
 
+use crate::Object;
+use crate::validation::Fields as _;
+
 /// The `reason` of a waiting container, or of an Event about its Pod, that means a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -86,5 +89,46 @@ impl Stuck {
     /// Whether it is expected to last until someone supplies an image or an object.
     pub fn awaits_input(self) -> bool {
         matches!(self, Self::ImagePullBackOff | Self::ErrImageNeverPull | Self::CreateContainerConfigError)
+    }
+}
+
+/// Whether a Pod failed because its node did not admit it.
+pub fn is_rejected_by_node(pod: &Object) -> bool {
+    let status = pod.at("status");
+    match status.text("reason") {
+        "NodePorts"
+        | "NodeShutdown"
+        | "PodOSNotSupported"
+        | "PodOSSelectorNodeLabelDoesNotMatch"
+        | "SysctlForbidden" => true,
+        // A node under pressure gives this reason too. A Pod that it had admitted has a container or a condition.
+        "Evicted" => {
+            let mut containers = status.list("initContainerStatuses").iter().chain(status.list("containerStatuses"));
+            containers.all(|it| it.text("containerID").is_empty())
+                && status.list("conditions").iter().all(|it| it.text("reason") != "TerminationByKubelet")
+        }
+        // The name of a resource follows.
+        reason => reason.starts_with("OutOf"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rejection_differs_from_an_eviction() {
+        for (status, expected) in [
+            (json!({"reason": "OutOfcpu"}), true),
+            (json!({"reason": "Evicted"}), true),
+            (json!({"reason": "Evicted", "containerStatuses": [{"containerID": "docker://1"}]}), false),
+            (json!({"reason": "Evicted", "conditions": [{"reason": "TerminationByKubelet"}]}), false),
+            (json!({"reason": "DeadlineExceeded"}), false),
+        ] {
+            let pod = Object::from_value(json!({"status": status})).unwrap();
+            assert_eq!(is_rejected_by_node(&pod), expected, "{status}");
+        }
     }
 }

@@ -96,7 +96,8 @@ impl Loop for Provisioner {
             if let Some(retry) = self.retries.get(&name) {
                 // A claim's events tell its owner. The rest is for the administrator.
                 if task.failure.as_ref().is_none_or(|note| note.resource != CLAIMS) {
-                    pass.report_line(&format!("Ceph volume {name}: {}", chain(&retry.failure)));
+                    let subject = format!("Ceph volume {name}");
+                    pass.report_about(&subject, &format!("{subject}: {}", chain(&retry.failure)));
                 }
                 if retry.at > now {
                     pass.again_after(retry.at.duration_since(now));

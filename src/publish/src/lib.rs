@@ -136,9 +136,13 @@ impl Loop for Publishing {
             }
             worker.pending.set(worker.queue.pending());
         }
-        let lines = [&self.names, &self.hooks].map(|worker| status::line(worker.method, worker.queue.failures()));
-        for line in lines.into_iter().flatten().chain(self.problems.api_lines()) {
-            pass.report_line(&line);
+        for worker in [&self.names, &self.hooks] {
+            if let Some(line) = status::line(worker.method, worker.queue.failures()) {
+                pass.report_about(&format!("publishing by {} fails", worker.method.as_str()), &line);
+            }
+        }
+        for line in self.problems.api_lines() {
+            pass.report_about("publishing the API", &line);
         }
         if is_configured {
             pass.again_after(PERIOD);

@@ -9,9 +9,11 @@ use std::error::Error;
 use std::future::pending;
 use std::time::Duration;
 
+use barque_api::legacy::controller_subject;
 use barque_model::backoff::Backoff;
 use barque_store::tables::{Table, registry};
 use barque_store::{Snapshot, Term};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, warn};
@@ -20,11 +22,38 @@ use crate::duty::DutyContext;
 use crate::metrics::LoopMeter;
 
 /// By loop: lines for the cluster's status, and the term in which they hold. Any master can so show them.
-const FAILURES: Table<(Term, Vec<String>)> = Table::new(registry::LOOP_FAILURES);
+const FAILURES: Table<Failures> = Table::new(registry::LOOP_FAILURES);
 /// A shorter failure is not stored. This is also the least time between two writes of the record.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 const MAX_LINES: usize = 10;
 const MAX_LINE_CHARS: usize = 1_000;
+
+/// A subject, and its line.
+type Problem = (String, String);
+
+#[derive(Serialize, Deserialize)]
+struct Failures {
+    /// The term and the lines. Masters up to 0.4.0 read and write only this.
+    value: (Term, Vec<String>),
+    /// One for each line.
+    #[serde(default)]
+    subjects: Vec<String>,
+}
+
+impl Failures {
+    fn new(term: Term, problems: Vec<Problem>) -> Self {
+        let (subjects, lines) = problems.into_iter().unzip();
+        Self { value: (term, lines), subjects }
+    }
+
+    fn in_term(self, term: Term) -> Vec<Problem> {
+        let ((written_in, lines), mut subjects) = (self.value, self.subjects.into_iter());
+        if written_in != term {
+            return Vec::new();
+        }
+        lines.into_iter().map(|line| (subjects.next().unwrap_or_else(|| controller_subject(&line)), line)).collect()
+    }
+}
 
 /// Why a pass failed.
 pub type LoopError = Box<dyn Error + Send + Sync>;
@@ -56,7 +85,7 @@ pub struct Pass<'a> {
     pub context: &'a DutyContext,
     name: &'static str,
     next: Option<Instant>,
-    problems: Vec<String>,
+    problems: Vec<Problem>,
 }
 
 impl Pass<'_> {
@@ -71,15 +100,23 @@ impl Pass<'_> {
     pub fn report(&mut self, error: &dyn Error) {
         let causes = std::iter::successors(Some(error), |&error| error.source());
         let causes: Vec<String> = causes.map(ToString::to_string).collect();
-        self.report_line(&format!("the leader's loop `{}` fails: {}", self.name, causes.join(": ")));
+        let subject = format!("the leader's loop `{}`", self.name);
+        self.report_about(&subject, &format!("{subject} fails: {}", causes.join(": ")));
     }
 
-    /// As [`Pass::report`], with a whole line for the cluster's status.
+    /// As [`Pass::report_about`], with the line's first four words as the subject.
     pub fn report_line(&mut self, line: &str) {
+        self.report_about(&controller_subject(line), line);
+    }
+
+    /// As [`Pass::report`], with a whole line for the cluster's status. The subject identifies the finding in
+    /// notifications and the timeline, so it must not change while the problem lasts.
+    pub fn report_about(&mut self, subject: &str, line: &str) {
         // Another server may have written part of it, and it ends up on a terminal.
-        let line: String = line.chars().filter(|c| !c.is_control()).take(MAX_LINE_CHARS).collect();
-        if self.problems.len() < MAX_LINES && !self.problems.contains(&line) {
-            self.problems.push(line);
+        let clean = |text: &str| text.chars().filter(|c| !c.is_control()).take(MAX_LINE_CHARS).collect::<String>();
+        let problem = (clean(subject), clean(line));
+        if self.problems.len() < MAX_LINES && !self.problems.contains(&problem) {
+            self.problems.push(problem);
         }
     }
 }
@@ -95,7 +132,7 @@ pub async fn drive<L: Loop>(work: L, context: &DutyContext) {
     }
 }
 
-async fn run_passes<L: Loop>(mut work: L, context: &DutyContext, shown: watch::Sender<Vec<String>>) {
+async fn run_passes<L: Loop>(mut work: L, context: &DutyContext, shown: watch::Sender<Vec<Problem>>) {
     let meter = LoopMeter::new(L::NAME);
     let mut changes = context.store.view().subscribe_to(L::WATCHES);
     let mut backoff = Duration::ZERO;
@@ -109,8 +146,8 @@ async fn run_passes<L: Loop>(mut work: L, context: &DutyContext, shown: watch::S
         let Pass { next, problems, .. } = pass;
         meter.count_pass((!problems.is_empty()).then(|| context.world.now().as_second()));
         shown.send_if_modified(|shown| {
-            for problem in problems.iter().filter(|problem| !shown.contains(problem)) {
-                warn!(controller = L::NAME, error = %problem, "a pass failed; retrying");
+            for (_, line) in problems.iter().filter(|problem| !shown.contains(problem)) {
+                warn!(controller = L::NAME, error = %line, "a pass failed; retrying");
             }
             std::mem::replace(shown, problems) != *shown
         });
@@ -147,11 +184,11 @@ fn record_name(name: &str) -> &str {
 }
 
 /// Keeps a loop's record equal to its problems. While a loop works, nothing is written.
-async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::Receiver<Vec<String>>) {
+async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::Receiver<Vec<Problem>>) {
     let (name, term) = (record_name(name), context.token.term());
-    let is_stored = |lines: &[String]| match FAILURES.get(&context.store.view().snapshot(), name) {
-        Ok(Some((written_in, stored))) if written_in == term => stored == lines,
-        Ok(_) => lines.is_empty(),
+    let is_stored = |lines: &[Problem]| match FAILURES.get(&context.store.view().snapshot(), name) {
+        Ok(Some(stored)) => stored.in_term(term) == lines,
+        Ok(None) => lines.is_empty(),
         Err(_) => false,
     };
     loop {
@@ -164,7 +201,8 @@ async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::
         sleep(REPORT_DELAY).await;
         let lines = problems.borrow().clone();
         if !is_stored(&lines) {
-            let op = if lines.is_empty() { FAILURES.delete(name) } else { FAILURES.put(name, &(term, lines)) };
+            let op =
+                if lines.is_empty() { FAILURES.delete(name) } else { FAILURES.put(name, &Failures::new(term, lines)) };
             if let Err(error) = context.commit(Vec::new(), vec![op]).await {
                 debug!(controller = name, %error, "storing a loop's failures failed; retrying");
             }
@@ -174,12 +212,16 @@ async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::
 
 /// What the loops of this term's leader fail at, as lines for the cluster's status.
 pub fn problems(snapshot: &Snapshot, term: Term) -> Vec<String> {
-    let lines = FAILURES.records(snapshot).flat_map(|record| match FAILURES.decode(record) {
-        Ok((written_in, lines)) if written_in == term => lines,
-        Ok(_) => Vec::new(),
-        Err(error) => vec![error.to_string()],
+    failures(snapshot, term).into_iter().map(|(_, line)| line).collect()
+}
+
+/// As [`problems`], in pairs of a subject and a line.
+pub fn failures(snapshot: &Snapshot, term: Term) -> Vec<(String, String)> {
+    let all = FAILURES.records(snapshot).flat_map(|record| match FAILURES.decode(record) {
+        Ok(stored) => stored.in_term(term),
+        Err(error) => vec![(format!("the internal record {}", FAILURES.resource()), error.to_string())],
     });
-    lines.collect()
+    all.collect()
 }
 
 #[cfg(test)]

@@ -149,14 +149,18 @@ pub fn explain(state: &ClusterState, pod: &Arc<PodInfo>) -> Explanation {
     }
 }
 
-fn outcome(state: &ClusterState, pod: &Arc<PodInfo>) -> Outcome {
-    // A member of a group is decided about together with the others.
+/// A member of a group is decided about together with the others.
+pub(crate) fn with_group(state: &ClusterState, pod: &Arc<PodInfo>) -> Vec<Arc<PodInfo>> {
     let mut queue = vec![Arc::clone(pod)];
     if let Some((_, _, Some(members))) = state.group_of(pod) {
         let others = members.waiting.iter().filter(|name| **name != pod.name);
         queue.extend(others.filter_map(|name| state.pending(name)).cloned());
     }
-    let plan = plan(state, &queue, &PlanOptions { preempt: true, ..PlanOptions::default() });
+    queue
+}
+
+fn outcome(state: &ClusterState, pod: &Arc<PodInfo>) -> Outcome {
+    let plan = plan(state, &with_group(state, pod), &PlanOptions { preempt: true, ..PlanOptions::default() });
     let own = |other: &Arc<PodInfo>| other.name == pod.name;
     if let Some(bind) = plan.binds.iter().find(|bind| own(&bind.pod)) {
         return Outcome::Bound(bind.node.to_string());

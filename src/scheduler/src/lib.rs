@@ -32,6 +32,7 @@ pub mod resources;
 mod room;
 pub mod score;
 pub mod selector;
+pub mod shortage;
 pub mod spread;
 pub mod state;
 pub mod storage;

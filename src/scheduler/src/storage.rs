@@ -508,6 +508,14 @@ impl Storage {
             .unwrap_or_default()
     }
 
+    /// False if a claim is absent, is being deleted, or was created for another Pod.
+    pub(crate) fn may_use_claims(&self, pod: &PodInfo) -> bool {
+        pod.shape.claims.iter().all(|ClaimRef { name, ephemeral }| {
+            let key = ObjectName::new(Arc::clone(&pod.name.namespace), Arc::clone(name));
+            self.claims.get(&key).is_some_and(|it| !it.terminating && (!*ephemeral || it.owners.contains(&pod.uid)))
+        })
+    }
+
     /// What a Pod's claims mean for its placement.
     ///
     /// # Errors

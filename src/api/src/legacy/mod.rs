@@ -2,6 +2,23 @@
 //!
 //! A reason travels as a type or a code. Members up to 0.4.0 sent and stored some as text only, so a reader
 //! that finds no code asks here. The patterns describe released programs and never change.
+//!
+//! Some text is itself a released format, and has no room for a code. Never reword it:
+//!
+//! | text | defined by |
+//! |---|---|
+//! | a peer's refusal of a removed master; the marker file of quarantined data | `raft`: `REMOVED`, `QUARANTINED` |
+//! | a `DiskFull` that the quota causes | `store`: `StoreError::quota_refusal` |
+//! | an exit or a verdict, in checkpoints and Pod statuses | `agent`: `Exit::is_lost`, `Verdict::is_disruption` |
+//! | conditions with a virtual IP's holder, keys or subnets | `network`: `balancer`, `records`, `vip::subnets` |
+//! | the `Ready` condition of a node that missed a restore | `controllers`: `node::restored` |
+//! | the note among a survival report's warnings | `admin`: `NEEDS_REGISTRY` |
+//! | field errors that an existing object may keep | `api`: `validation::ambiguous` |
+//! | the defaults in the annotation `kubernetes.io/limit-ranger` | `pipeline`: `admission::limit_ranger` |
+//! | a failed webhook call; a request above its limit | [`kubernetes`] |
+//!
+//! Errors of rustls, the operating system and serde can arrive as text only. `is_tls_refusal`, the finding
+//! `AgentUnreachable` and the reader of the receivers file match their wording.
 
 pub mod commands;
 pub mod kubernetes;
@@ -29,8 +46,7 @@ pub fn has_restored_file(warning: &str) -> bool {
     warning.contains("may not have been loaded")
 }
 
-/// The subject of the finding for a controller's line, in every version: the stored record has only lines, and
-/// another subject would repeat open notifications. Four words name the loop and leave out the details.
+/// The subject of a controller's line that was reported or stored without one.
 pub fn controller_subject(line: &str) -> String {
     line.split(' ').take(4).collect::<Vec<_>>().join(" ")
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::legacy::kubernetes::is_rejected_by_node;
+use barque_api::stuck::is_rejected_by_node;
 use barque_model::backoff::Backoff;
 use barque_runtime::Outline;
 
@@ -21,7 +21,7 @@ pub(super) fn remaining(failed: &[Typed<Outline>], missing: usize, now: Timestam
     let rejection = |pod: &Typed<Outline>| {
         let created = pod.value.metadata.creation_timestamp.as_ref()?.0;
         let is_recent = clock::age(now, created).is_some_and(|age| age < WINDOW);
-        (is_recent && is_rejected_by_node(pod.record.object().text(&["status", "message"]))).then_some(created)
+        (is_recent && is_rejected_by_node(pod.record.object())).then_some(created)
     };
     let rejected: Vec<Timestamp> = failed.iter().filter_map(rejection).collect();
     // One rejection for each Pod may be a race with the scheduler.

@@ -263,13 +263,16 @@ fn a_refused_pod_of_a_replication_controller_is_reported() {
 
 #[test]
 fn only_rejected_pods_are_replaced_with_back_off() {
-    for (message, delays) in [("Pod was rejected: forbidden sysctl", [0, 1, 2, 4]), ("Evicted", [0; 4])] {
+    let rejected = json!({"phase": "Failed", "reason": "SysctlForbidden"});
+    let disrupted = json!({"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet"});
+    let evicted = json!({"phase": "Failed", "reason": "Evicted", "conditions": [disrupted]});
+    for (status, delays) in [(rejected, [0, 1, 2, 4]), (evicted, [0; 4])] {
         let mut cluster = cluster();
         create(&mut cluster, 1, json!({}));
         cluster.settle();
         for (round, delay) in delays.into_iter().map(Duration::from_secs).enumerate() {
             for pod in cluster.objects("pods") {
-                cluster.patch_status("pods", "default", pod.name(), json!({"phase": "Failed", "message": message}));
+                cluster.patch_status("pods", "default", pod.name(), status.clone());
             }
             let pass = reconcile(&cluster);
             assert_eq!((pass.requeue_after.unwrap_or_default(), pass.batches.is_empty()), (delay, !delay.is_zero()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use barque_api::legacy::kubernetes::is_rejected_by_node;
+use barque_api::stuck::is_rejected_by_node;
 use barque_api::{Reason, StatusError};
 use barque_runtime::{Aftermath, Batch, EventNote, EventType, OnFailure, Planned, WriteKind};
 use serde_json::json;
@@ -80,7 +80,7 @@ impl Pass<'_> {
 
     /// A Pod that has ended, however it ended, makes room for a new one.
     fn recreate(&mut self, pod: &Typed<Pod>) {
-        if is_rejected_by_node(pod.record.object().text(&["status", "message"]))
+        if is_rejected_by_node(pod.record.object())
             && let Some(created) = &pod.value.metadata.creation_timestamp
         {
             let left = clock::pause_left(self.context.now, created.0, REJECTED_PAUSE);
@@ -179,7 +179,7 @@ impl Pass<'_> {
             if error.reason == Reason::AlreadyExists {
                 return Aftermath::default();
             }
-            let named = names.iter().find(|name| error.message.contains(&format!("\"{name}\"")));
+            let named = names.iter().find(|name| **name == error.name);
             let name = named.or(names.first()).map_or("", String::as_str);
             let message = format!("create Pod {name} in StatefulSet {set} failed error: {error}");
             Aftermath { writes: Vec::new(), events: vec![EventNote { message, ..note }] }

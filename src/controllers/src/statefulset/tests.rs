@@ -292,7 +292,7 @@ fn a_rejected_pod_is_replaced_after_a_pause() {
     cluster.settle();
     let uid = |cluster: &Cluster| cluster.object("pods", "default", "web-0").unwrap().uid().to_owned();
     let rejected = uid(&cluster);
-    cluster.patch_status("pods", "default", "web-0", json!({"phase": "Failed", "message": "Pod was rejected: no"}));
+    cluster.patch_status("pods", "default", "web-0", json!({"phase": "Failed", "reason": "OutOfcpu"}));
     cluster.settle();
     assert_eq!(uid(&cluster), rejected);
     cluster.advance(Duration::from_secs(10));

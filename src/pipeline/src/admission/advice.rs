@@ -1,5 +1,6 @@
 //! [`Advice`] for what a team's defaults stop outside admission: in validation, in RBAC and in the network.
 
+use barque_api::legacy::kubernetes::above_limit;
 use barque_api::validation::Fields as _;
 use barque_api::{FieldError, Object};
 use barque_store::Snapshot;
@@ -16,7 +17,7 @@ const POLICIES: &str = "networkpolicies.networking.k8s.io";
 pub(crate) fn on_default_limit(request: &AdmissionRequest<'_>, pod: &Object, errors: &mut [FieldError]) {
     if pod.annotation(limit_ranger::ANNOTATION).is_some_and(|set| set.contains("memory limit")) {
         let advice = Advice::of(request.snapshot, &request.target.namespace).flags("--default-memory SIZE");
-        for error in errors.iter_mut().filter(|error| error.message.contains("equal to memory limit of")) {
+        for error in errors.iter_mut().filter(|error| error.message.contains(&above_limit("memory"))) {
             error.message.push_str(&advice);
         }
     }

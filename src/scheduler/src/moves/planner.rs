@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_model::backoff::Backoff;
-use barque_runtime::{Event, EventKind, EventNote, EventType, Snapshot, Write, WriteKind};
+use barque_runtime::{EventNote, EventType, Snapshot, Write, WriteKind};
 use tokio::time::Instant;
 
 use super::nodes::{Nodes, STEADY};
@@ -202,7 +202,7 @@ impl Planner {
                     continue;
                 }
                 searches += 1;
-                let state = state.get_or_insert_with(|| state_of(snapshot, profiles));
+                let state = state.get_or_insert_with(|| ClusterState::of(snapshot, profiles));
                 let closed: HashSet<&str> = failing.iter().map(|(pod, _)| pod.node()).collect();
                 let is_open = |node: &str| {
                     self.nodes.is_ready(node) && !closed.contains(node) && !attempts.avoided.contains_key(node)
@@ -271,13 +271,4 @@ fn tenant(workload: &Workload<'_>) -> String {
         }
         namespace => namespace.to_owned(),
     }
-}
-
-/// It is built only for a search, so that a healthy cluster does not hold the scheduler's state twice.
-fn state_of(snapshot: &Snapshot, profiles: &Arc<Profiles>) -> ClusterState {
-    let mut state = ClusterState::new(Arc::clone(profiles));
-    for record in ClusterState::RESOURCES.into_iter().flat_map(|resource| snapshot.list(resource, None)) {
-        state.apply(&Event::new(EventKind::Added, Arc::clone(record), None));
-    }
-    state
 }

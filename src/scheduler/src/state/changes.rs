@@ -9,7 +9,7 @@ use barque_api::k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, Res
 use barque_api::k8s_openapi::api::storage::v1::{CSIDriver, CSINode};
 use barque_api::typed::Decode;
 use barque_runtime::panics::guard;
-use barque_runtime::{Event, EventKind, ObjectName, Record};
+use barque_runtime::{Event, EventKind, ObjectName, Record, Snapshot};
 use tracing::warn;
 
 use super::{ClusterState, Entry};
@@ -19,6 +19,7 @@ use crate::failure::Causes;
 use crate::gang::Group;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::profile::Profiles;
 use crate::selector::Labels;
 use crate::storage::{Attachment, Capacity, Claim, Class, Volume};
 
@@ -79,6 +80,15 @@ impl ClusterState {
         pods.into_iter()
             .map(|pod| if pod.gated { PodChange::Gated(pod) } else { PodChange::Pending(pod, true) })
             .collect()
+    }
+
+    /// Reads a whole snapshot. Call it only on demand, so that a healthy cluster does not hold the state twice.
+    pub fn of(snapshot: &Snapshot, profiles: &Arc<Profiles>) -> Self {
+        let mut state = Self::new(Arc::clone(profiles));
+        for record in Self::RESOURCES.into_iter().flat_map(|resource| snapshot.list(resource, None)) {
+            state.apply(&Event::new(EventKind::Added, Arc::clone(record), None));
+        }
+        state
     }
 
     /// Takes in one change of one of [`Self::RESOURCES`]. Applying a change

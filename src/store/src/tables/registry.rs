@@ -30,7 +30,7 @@ tables! {
     /// The member that may restart now.
     RESTART_LOCKS: "restartlocks.barque", Drop, Cluster, Value;
     /// What the leader's loops fail at. It is named after the first loop that had such a record.
-    LOOP_FAILURES: "publishfailures.barque", Drop, Cluster, Value;
+    LOOP_FAILURES: "publishfailures.barque", Drop, Cluster, Fields("publishfailures.barque-");
     /// What the leader last saw of Ceph.
     CEPH_HEALTH: "cephhealth.barque", Drop, Cluster, Value;
     /// The findings that have lasted, and who has been told of them.

@@ -8,9 +8,9 @@ use crate::cluster::network::{Fault, FaultKind};
 
 pub const NETWORK_FAULT: &str = "PodNetworkFault";
 
-pub fn of_controller(line: &str, code: &str) -> Finding {
+pub fn of_controller(subject: &str, line: &str, code: &str) -> Finding {
     let finding = Finding::new(Area::Controllers, line, "see `journalctl -u barque` on the leader");
-    finding.coded(code, Severity::Warning).about(barque_api::legacy::controller_subject(line))
+    finding.coded(code, Severity::Warning).about(subject)
 }
 
 pub fn of_backup(line: &str, area: Area, master: &str) -> Finding {
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn keys_leave_out_what_changes() {
         let publishing =
-            |names: &str| of_controller(&format!("publishing by DNS fails for {names}: refused"), "C").key();
+            |names: &str| of_controller("DNS", &format!("publishing by DNS fails for {names}: refused"), "C").key();
         assert_eq!(publishing("the API"), publishing("the API, Service a/b"));
         let [a, b] =
             ["a", "b"].map(|name| of_network(&FaultKind::Node(name.into()).shown_as(format!("{name} fails")), false));

@@ -84,10 +84,11 @@ impl ClusterPaths {
                 health.findings.extend(failing.iter().map(|line| lines::of_backup(line, area, &member.name)));
             }
         }
-        let failing = barque_runtime::loops::problems(&snapshot, term);
-        health.findings.extend(failing.iter().map(|line| lines::of_controller(line, "ControllerFailing")));
+        for (subject, line) in barque_runtime::loops::failures(&snapshot, term) {
+            health.findings.push(lines::of_controller(&subject, &line, "ControllerFailing"));
+        }
         let unwatched = barque_releases::problem(&snapshot, status.term);
-        health.findings.extend(unwatched.map(|line| lines::of_controller(&line, "ReleasesUnwatched")));
+        health.findings.extend(unwatched.map(|line| lines::of_controller("releases", &line, "ReleasesUnwatched")));
         let (summary, finding) = nodes::of_nodes(&snapshot);
         health.summary.insert(Area::Nodes, summary);
         health.findings.extend(finding);
@@ -165,7 +166,7 @@ impl ClusterPaths {
             if let Err(error) = barque_shipping::add_findings(health, &snapshot, self.world.now()) {
                 health.findings.push(undecodable(Area::Workloads, &error));
             }
-            workloads::add(health, &snapshot, self.world.now(), workloads::Addons::of(&self.config));
+            workloads::add(health, &snapshot, self.world.now(), workloads::Addons::of(&self.config), &self.profiles);
         });
     }
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::super::ambiguous::BEGINS_ANEW;
 use super::super::{Fields, Path, Report, rules};
 use super::{Context, environment, handlers, security, volumes};
+use crate::legacy::kubernetes::above_limit;
 use crate::names;
 use crate::quantity::Quantity;
 
@@ -282,11 +283,9 @@ pub(super) fn limits_and_requests(report: &mut Report, resources: &Value, path: 
                     &format!("must be equal to {name} limit of {limit}"),
                 );
             }
-            Some(limit) if amount > *limit => report.invalid(
-                &requests_path,
-                amount.to_string(),
-                &format!("must be less than or equal to {name} limit of {limit}"),
-            ),
+            Some(limit) if amount > *limit => {
+                report.invalid(&requests_path, amount.to_string(), &format!("{} {limit}", above_limit(name)))
+            }
             None if !rules::overcommit_allowed(name) => {
                 report.required(&limits_path, "Limit must be set for non overcommitable resources");
             }

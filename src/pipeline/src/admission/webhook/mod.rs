@@ -20,6 +20,7 @@ mod tests;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use barque_api::legacy::kubernetes::webhook_failure;
 use barque_api::patch::{self, PatchType};
 use barque_api::{Object, Registry, Resource, StatusError, managed};
 use barque_store::Snapshot;
@@ -185,7 +186,7 @@ impl Webhooks {
     /// What a hook's policy makes of a failure.
     fn failure(&self, hook: &Hook, index: usize, request: &AdmissionRequest<'_>, why: &str) -> Result<(), StatusError> {
         if !hook.ignore_failures {
-            return Err(StatusError::internal(format!("failed calling webhook {:?}: {why}", hook.name)));
+            return Err(StatusError::internal(webhook_failure(&hook.name, why)));
         }
         let kind = match self.kind {
             HookKind::Mutating => "mutation",

@@ -2,20 +2,25 @@
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::legacy::kubernetes::{failed_webhook, is_config_mount};
+use barque_api::legacy::kubernetes::failed_webhook;
 use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
+use barque_scheduler::ClusterState;
 use barque_scheduler::moves::stranded;
 use barque_scheduler::pod::PodInfo;
+use barque_scheduler::profile::Profiles;
+use barque_scheduler::shortage::Shortage;
 use barque_store::{ObjectName, Record, Snapshot};
 use serde_json::Value;
 
-use super::cause::{Cause, Kind, START_GRACE};
+use super::cause::{Cause, GRACE, Kind, START_GRACE};
+use super::config;
 use super::pending::{self, Candidate, Claim};
 use super::shortfall::{LOOP_RESTARTS, Replica, Workload, created_at, has_lasted, time};
 use crate::cluster::findings::conditions::{self, NODE_UNFIT, NOT_READY};
@@ -35,13 +40,15 @@ const LOST_EXIT_CODE: i64 = 255;
 pub struct Diagnosis<'a> {
     snapshot: &'a Snapshot,
     now: Timestamp,
+    profiles: &'a Arc<Profiles>,
+    scheduler: OnceCell<ClusterState>,
     nodes: OnceCell<Vec<Candidate>>,
     stranded: OnceCell<HashSet<String>>,
 }
 
 impl<'a> Diagnosis<'a> {
-    pub fn new(snapshot: &'a Snapshot, now: Timestamp) -> Self {
-        Self { snapshot, now, nodes: OnceCell::new(), stranded: OnceCell::new() }
+    pub fn new(snapshot: &'a Snapshot, now: Timestamp, profiles: &'a Arc<Profiles>) -> Self {
+        Self { snapshot, now, profiles, scheduler: OnceCell::new(), nodes: OnceCell::new(), stranded: OnceCell::new() }
     }
 
     /// `None` while no cause has outlasted its grace, or if the Pods are meant not to run.
@@ -90,7 +97,8 @@ impl<'a> Diagnosis<'a> {
         let Ok(typed) = pod.record.typed_once::<Pod>() else {
             return Some(Kind::Unknown.because(format!("Pod {name} cannot be decoded")));
         };
-        let shape = PodInfo::of(&typed).shape;
+        let info = Arc::new(PodInfo::of(&typed));
+        let shape = &info.shape;
         let claims = shape.claims.iter().filter_map(|it| Claim::find(self.snapshot, &name.namespace, &it.name));
         let claims: Vec<_> = claims.collect();
         // A Compose service with `restart: "no"` or `on-failure` stays ended.
@@ -99,8 +107,15 @@ impl<'a> Diagnosis<'a> {
             return None;
         }
         if pod.outline.node_name.is_empty() {
+            // No cause counts earlier, and the scheduler's state is costly.
+            if !has_lasted(self.now, pod.since(), GRACE) {
+                return None;
+            }
+            let state = || ClusterState::of(self.snapshot, self.profiles);
+            let shortage = || Shortage::of(self.scheduler.get_or_init(state), &info);
             let nodes = self.nodes.get_or_init(|| Candidate::all(self.snapshot));
-            return Some(pending::cause(self.snapshot, nodes, pod, &shape, &claims, self.now).began(pod.since()));
+            let cause = pending::cause(self.snapshot, nodes, pod, shape, &claims, self.now, shortage);
+            return Some(cause.began(pod.since()));
         }
         let (fault, node_changed) = self.node_of(pod);
         if fault.as_ref().is_some_and(|it| matches!(it.kind, Kind::Node(NOT_READY | NODE_UNFIT, _))) {
@@ -124,7 +139,7 @@ impl<'a> Diagnosis<'a> {
         }
         let event = self.newest_event(pod.record, |reason| Stuck::parse(reason).is_some_and(Stuck::is_setup))?;
         let message = event.text(&["message"]);
-        let is_config = is_config_mount(&message);
+        let is_config = config::is_missing(self.snapshot, pod.record);
         let kind = if Stuck::parse(&event.text(&["reason"])) == Some(Stuck::FailedCreatePodSandBox) {
             Kind::Node(STRANDED, pod.outline.node_name.clone())
         } else {

@@ -5,6 +5,7 @@
 
 mod addons;
 mod cause;
+mod config;
 mod diagnosis;
 mod pending;
 mod shortfall;
@@ -12,10 +13,12 @@ mod shortfall;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use barque_admin::findings::{Area, Finding, Health, Severity};
 use barque_admin::network::abridged;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_scheduler::profile::Profiles;
 use barque_store::Snapshot;
 
 pub use self::addons::Addons;
@@ -31,11 +34,11 @@ const MAX_APPLICATIONS: usize = 100;
 const MAX_PER_NAMESPACE: usize = 10;
 
 /// Call it after all other checks, since it adds to their findings.
-pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: Addons) {
+pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: Addons, profiles: &Arc<Profiles>) {
     if snapshot.count("nodes") == 0 {
         return;
     }
-    let (diagnosis, workloads) = (Diagnosis::new(snapshot, now), shortfall::find(snapshot, now));
+    let (diagnosis, workloads) = (Diagnosis::new(snapshot, now, profiles), shortfall::find(snapshot, now));
     let mut short: Vec<_> = workloads.iter().filter_map(|it| Some((it, diagnosis.of(it)?))).collect();
     // The oldest dates its finding.
     short.sort_by_key(|(_, cause)| cause.since);

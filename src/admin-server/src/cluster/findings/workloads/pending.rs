@@ -1,15 +1,16 @@
 //! Why a Pod has no node. The scheduler's message names no node, so this works out which ones the Pod could use.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::legacy::kubernetes::Unscheduled;
 use barque_api::volume_move::Move;
 use barque_api::volume_restore::Restore;
 use barque_scheduler::node::{NodeInfo, TaintInfo};
 use barque_scheduler::pod::{NodeTerm, Shape};
+use barque_scheduler::shortage::Shortage;
 use barque_store::{Record, Snapshot};
 
 use super::cause::{Cause, Kind, START_GRACE};
@@ -92,6 +93,7 @@ impl<'a> Claim<'a> {
     }
 }
 
+/// `shortage` is costly, and is called only if the cause depends on it.
 pub fn cause(
     snapshot: &Snapshot,
     nodes: &[Candidate],
@@ -99,17 +101,20 @@ pub fn cause(
     shape: &Shape,
     claims: &[Claim<'_>],
     now: Timestamp,
+    shortage: impl FnOnce() -> Shortage,
 ) -> Cause {
     let condition = pod.condition("PodScheduled");
     let is_rejected = condition.is_some_and(|it| it.reason.as_deref() == Some("Unschedulable"));
     let message = condition.and_then(|it| it.message.as_deref()).unwrap_or("no scheduler has placed a Pod");
-    let Unscheduled { message, lacks_volume, lacks_room, .. } = Unscheduled::parse(message);
+    // Shortened for display.
+    let message = message.split_once(" preemption:").map_or(message, |(reasons, _)| reasons);
+    let shortage = LazyCell::new(shortage);
     if claims.len() < shape.claims.len() {
         return Kind::Config.because(message);
     }
     // Otherwise the claim only waits for its Pod to find a node.
-    if (condition.is_none() || lacks_volume)
-        && let Some(claim) = claims.iter().find(|it| it.volume.is_none())
+    if let Some(claim) = claims.iter().find(|it| it.volume.is_none())
+        && (condition.is_none() || (is_rejected && shortage.lacks_volume))
     {
         return claim.unbound(snapshot);
     }
@@ -132,7 +137,7 @@ pub fn cause(
     {
         let detail = format!("Pods wait for node {name}, which is tainted {}", taint.key);
         Kind::Node("NodeTainted", name.to_string()).because(detail)
-    } else if !open.is_empty() && lacks_room {
+    } else if !open.is_empty() && shortage.lacks_room {
         Kind::Capacity.because(format!("no node has room for some Pods: {message}"))
     } else {
         Kind::Unschedulable.because(message)

@@ -32,8 +32,16 @@ impl Cluster {
     fn node(&mut self, name: &str, spec: Value, kind: &str, status: &str) {
         let conditions = json!([{"type": kind, "status": status}, {"type": "Ready", "status": "True"}]);
         let conditions = if kind == "Ready" { json!([conditions[0]]) } else { conditions };
-        let status = json!({"conditions": conditions, "allocatable": {"cpu": "2"}});
+        let status = json!({"conditions": conditions, "allocatable": {"cpu": "2", "pods": "110"}});
         self.put("nodes", name, json!({"metadata": {"labels": {"host": name}}, "spec": spec, "status": status}));
+    }
+
+    /// Takes all CPUs of both nodes.
+    fn fill(&mut self) {
+        for node in ["a", "b"] {
+            let container = json!({"name": "c", "resources": {"requests": {"cpu": "2"}}});
+            self.put("pods", &format!("other/{node}"), json!({"spec": {"nodeName": node, "containers": [container]}}));
+        }
     }
 
     /// A Deployment with the add-on's label, and its one Pod.
@@ -59,7 +67,9 @@ impl Cluster {
         let spec = json!({"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
         self.put("persistentvolumes", "v", json!({"metadata": {"annotations": annotations}, "spec": spec}));
         self.put("persistentvolumeclaims", "shop/data", json!({"spec": {"volumeName": "v"}}));
-        pod["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        pod["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}},
+            {"name": "s", "secret": {"secretName": "s", "items": [{"key": "k", "path": "k"}]}},
+            {"name": "p", "projected": {"sources": [{"configMap": {"name": "absent", "optional": true}}]}}]);
         self.app("shop/db", pod);
     }
 
@@ -73,7 +83,7 @@ impl Cluster {
         let (mut health, now) = (Health::default(), Timestamp::from_second(second).unwrap());
         health.findings.extend(nodes::of_nodes(&self.0).1);
         health.findings.extend(nodes::findings(&self.0, now));
-        add(&mut health, &self.0, now, self.1);
+        add(&mut health, &self.0, now, self.1, &Arc::default());
         health
     }
 
@@ -117,6 +127,7 @@ fn a_cause_is_reported_after_its_grace() {
         (unscheduled("3", "2 Insufficient cpu"), 30, "|Unschedulable"),
     ] {
         let mut cluster = Cluster::new();
+        cluster.fill();
         cluster.app("shop/web", pod);
         cluster.check(grace - 1, "|");
         cluster.check(grace, expected);
@@ -187,15 +198,18 @@ fn a_drain_and_a_restore_are_no_problem_of_the_cluster() {
 }
 
 #[test]
-fn the_schedulers_wording_is_understood() {
-    use barque_api::legacy::kubernetes::Unscheduled;
-    use barque_scheduler::failure::Rejection;
-
-    for rejection in [Rejection::NoVolume, Rejection::StorageFull, Rejection::VolumeGone] {
-        assert!(Unscheduled::parse(&rejection.text()).lacks_volume, "{rejection:?}");
-    }
-    for rejection in [Rejection::TooManyPods, Rejection::Insufficient { resource: "cpu".into(), never: false }] {
-        assert!(Unscheduled::parse(&rejection.text()).lacks_room, "{rejection:?}");
+fn a_shortage_does_not_depend_on_the_schedulers_wording() {
+    let (mut cluster, mut pod) = (Cluster::new(), unscheduled("1", "reworded"));
+    cluster.app("shop/web", pod.clone());
+    cluster.check(30, "|Unschedulable");
+    cluster.fill();
+    cluster.check(30, "NoCapacity|");
+    pod["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    cluster.app("shop/web", pod);
+    cluster.put("persistentvolumeclaims", "shop/data", json!({"spec": {"storageClassName": "c"}}));
+    for (mode, expected) in [("Immediate", "VolumeUnavailable|"), ("WaitForFirstConsumer", "NoCapacity|")] {
+        cluster.put("storageclasses.storage.k8s.io", "c", json!({"provisioner": "p", "volumeBindingMode": mode}));
+        cluster.check(300, expected);
     }
 }
 
@@ -203,8 +217,10 @@ fn the_schedulers_wording_is_understood() {
 fn a_failed_mount_is_the_clusters_unless_a_secret_is_missing() {
     let mut cluster = Cluster::new();
     cluster.database(waiting("ContainerCreating"), json!({}));
-    for (message, expected) in [("timed out", "VolumeUnavailable|"), ("secret \"s\" not found", "|PodMisconfigured")] {
-        cluster.event("db-1-x", "FailedMount", message);
+    cluster.event("db-1-x", "FailedMount", "reworded");
+    cluster.check(30, "|PodMisconfigured");
+    for (key, expected) in [("k", "VolumeUnavailable|"), ("other", "|PodMisconfigured")] {
+        cluster.put("secrets", "shop/s", json!({"data": {key: "eA=="}}));
         cluster.check(30, expected);
     }
 }
@@ -229,6 +245,7 @@ fn a_dead_webhook_is_one_finding_if_it_exists() {
 fn a_team_neither_fails_the_cluster_nor_crowds_out_others() {
     let mut cluster = Cluster::new();
     cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "shop"}}}));
+    cluster.fill();
     for number in 0..MAX_APPLICATIONS {
         cluster.app(&format!("shop/web{number}"), unscheduled("1", "2 Insufficient cpu"));
     }
