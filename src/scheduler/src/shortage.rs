@@ -33,7 +33,7 @@ impl Shortage {
             for reason in failure.reasons.keys() {
                 match reason {
                     Rejection::NoVolume | Rejection::StorageFull | Rejection::VolumeGone => {
-                        shortage.lacks_volume = true
+                        shortage.lacks_volume = true;
                     }
                     Rejection::TooManyPods | Rejection::Insufficient { .. } => shortage.lacks_room = true,
                     _ => {}
