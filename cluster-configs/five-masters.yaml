@@ -31,6 +31,7 @@ failover: {drainUnfitMasters: true, replaceStuckPods: true, rebalance: true}
 images: {copyBetweenNodes: true, pinComposeProjects: true}
 nodes: {mountNamespaces: true}
 releases: {strict: true}
+teams: {wildcardsOwnNames: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

@@ -25,7 +25,7 @@ pub struct Active {
     pub master: MasterConfig,
     /// A copy of its options of 0.3.0, for programs that were written against a release.
     pub config: ServerConfig,
-    /// Likewise for those of 0.4.0.
+    /// Likewise for the later ones.
     pub extensions: Extensions,
     /// The trial that failed before this start.
     pub failure: Option<Failure>,

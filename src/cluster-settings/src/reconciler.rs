@@ -142,8 +142,7 @@ impl Reconciler {
         let is_current = versions::latest(&snapshot)?.is_some_and(|it| it.settings == settings && !it.unconfirmed);
         if !is_current {
             // The masters of `barque dev` start together, so any may be the first to commit.
-            let is_seed = settings == barque_config::cluster_settings::ClusterSettings::for_new_cluster();
-            let proposal = proposal.or_else(|| is_seed.then(|| "install".to_owned()));
+            let proposal = proposal.or_else(|| settings.is_seed().then(|| "install".to_owned()));
             let note = proposal.unwrap_or_else(|| format!("recovered from {}", self.active.master.name));
             let version = versions::next(&snapshot, &self.world, AUTHOR, &note, settings)?;
             let (preconditions, ops) = versions::append(&snapshot, &version);

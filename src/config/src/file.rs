@@ -27,6 +27,7 @@ use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 use crate::scheduler::SchedulerConfig;
+use crate::teams::TeamsConfig;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "struct ServerConfig")]
@@ -107,6 +108,8 @@ pub(crate) struct MasterFile {
     pub notifications: NotificationsConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub releases: ReleasesConfig,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub teams: TeamsConfig,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

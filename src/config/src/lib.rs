@@ -20,6 +20,7 @@ pub mod overrides;
 mod releases;
 pub mod scheduler;
 mod server;
+mod teams;
 pub mod webhook;
 
 pub use admission::{
@@ -56,6 +57,7 @@ pub use overlay::MasterOverlay;
 pub use releases::ReleasesConfig;
 pub use scheduler::SchedulerConfig;
 pub use server::ServerConfig;
+pub use teams::TeamsConfig;
 
 #[cfg(test)]
 mod source_tests;

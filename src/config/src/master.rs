@@ -3,18 +3,18 @@
 use std::ops::{Deref, DerefMut};
 
 use barque_input::Problem;
-use barque_settings::{Defaults, VolumesConfig, generations};
+use barque_settings::VolumesConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::ceph::CephConfig;
-use crate::cluster_settings::ClusterSettings;
 use crate::file::{self, Failover, MasterFile, Volumes};
 use crate::images::ImagesConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 use crate::server::ServerConfig;
+use crate::teams::TeamsConfig;
 
 /// A master's configuration (`barque server --config FILE`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub struct MasterConfig {
     pub notifications: NotificationsConfig,
     /// What `barque apply` does and checks.
     pub releases: ReleasesConfig,
+    /// How isolated namespaces share the cluster.
+    pub teams: TeamsConfig,
 }
 
 impl MasterConfig {
@@ -51,14 +53,6 @@ impl MasterConfig {
     pub fn document(&self) -> Value {
         // Only a path that is not text cannot be encoded, and a configuration file is text.
         serde_json::to_value(self).unwrap_or_default()
-    }
-
-    /// The latest generation that the options [record](ClusterSettings::has_generation), or else `defaults`.
-    /// For a feature of generations 1 to 4, only `defaults` counts.
-    pub fn generation(&self) -> u8 {
-        let options = ClusterSettings::chosen_in(&self.document());
-        let mut later = u8::from(Defaults::LATEST) + 1..=generations::LATEST;
-        later.rfind(|number| options.has_generation(*number)).unwrap_or(self.defaults.into())
     }
 
     /// Whether `failover.rebalance` is on.
@@ -103,6 +97,7 @@ impl From<ServerConfig> for MasterConfig {
             nodes: NodesConfig::default(),
             notifications: NotificationsConfig::default(),
             releases: ReleasesConfig::default(),
+            teams: TeamsConfig::default(),
         }
     }
 }
@@ -123,6 +118,7 @@ macro_rules! conversions {
                     nodes: file.nodes,
                     notifications: file.notifications,
                     releases: file.releases,
+                    teams: file.teams,
                 }
             }
         }
@@ -142,6 +138,7 @@ macro_rules! conversions {
                     nodes: config.nodes,
                     notifications: config.notifications,
                     releases: config.releases,
+                    teams: config.teams,
                 }
             }
         }

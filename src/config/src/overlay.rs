@@ -22,6 +22,7 @@ use crate::releases::ReleasesConfig;
 use crate::scheduler::SchedulerConfig;
 #[cfg(doc)]
 use crate::server::ServerConfig;
+use crate::teams::TeamsConfig;
 
 /// Settings that `barque dev --config FILE` lays over each master's own.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
@@ -85,6 +86,7 @@ pub struct MasterOverlay {
     pub(crate) nodes: NodesConfig,
     pub(crate) notifications: NotificationsConfig,
     pub(crate) releases: ReleasesConfig,
+    pub(crate) teams: TeamsConfig,
 }
 
 impl MasterOverlay {
@@ -159,6 +161,7 @@ impl MasterOverlay {
         set(&mut config.autoscaling, self.autoscaling.as_ref());
         set(&mut config.storage, self.storage.as_ref());
         (config.images, config.nodes, config.releases) = (self.images, self.nodes, self.releases);
+        config.teams = self.teams;
         config.notifications.clone_from(&self.notifications);
         if let Some(failover) = &self.failover {
             config.failover = failover.base();

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ReleasesConfig {
-    /// Whether an apply restarts workloads whose configuration it changes, and a wrong selector fails a revision.
+    /// Whether an apply restarts workloads whose configuration it changes, refuses taken ports, fails if its
+    /// Services, Ingresses or claims do not work, and runs the hooks of 0.3.0 in Helm's phases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
 }

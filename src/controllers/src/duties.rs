@@ -8,6 +8,7 @@ use barque_api::Registry;
 use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
+use barque_settings::generations::Feature;
 use barque_settings::{Defaults, IngressAddon, NfsExport, NodeIpamOptions};
 use futures::future::join_all;
 
@@ -300,7 +301,8 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
     add("persistentvolume-expander", Box::new(|| vec![Arc::new(ExpansionController)]));
     {
         let indexes = Arc::clone(&indexes);
-        let make = move || NodeVolumes::new(Arc::clone(&indexes)).enforcing_size(defaults >= Defaults::V3);
+        let make =
+            move || NodeVolumes::new(Arc::clone(&indexes)).enforcing_size(Feature::VolumeSizes.is_default_in(defaults));
         add("node-volumes", Box::new(move || vec![Arc::new(make())]));
     }
     {

@@ -253,7 +253,7 @@ pub async fn join(
     if let Some(settings) = &settings {
         cluster_settings::inherit(&config.data_dir, settings)?;
     }
-    match settings.filter(|it| detail == Detail::Chosen || *it != ClusterSettings::for_new_cluster()) {
+    match settings.filter(|it| detail == Detail::Chosen || !it.is_seed()) {
         Some(settings) => write_configuration_over(place, &MasterConfig::from(config.clone()), &settings)?,
         None => write_configuration(place, &config, detail)?,
     }

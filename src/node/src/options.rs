@@ -13,6 +13,7 @@ pub use barque_images::ImageOptions;
 use barque_network::addresses::can_be_external;
 pub use barque_network::external::ExternalTraffic;
 pub use barque_settings::UpgradesConfig;
+use barque_settings::generations::Feature;
 use barque_settings::{AgentError, Defaults};
 use barque_watchdog::Policy;
 pub use barque_watchdog::{FencingOptions, Watchdog};
@@ -327,7 +328,7 @@ impl Options {
     /// These options for a new node of a cluster with that generation, which also resets `fencing`.
     /// Generations that change nothing on a node are not recorded, because older agents reject the option.
     pub fn with_defaults(mut self, cluster: Defaults) -> Self {
-        self.defaults = if cluster >= Defaults::V4 { cluster } else { Defaults::default() };
+        self.defaults = if Feature::StrictFencing.is_default_in(cluster) { cluster } else { Defaults::default() };
         self.fencing = self.default_fencing();
         self
     }
@@ -335,7 +336,7 @@ impl Options {
     /// What `fencing` is in this generation, as far as a file leaves it out.
     pub fn default_fencing(&self) -> FencingOptions {
         let first = FencingOptions::default();
-        if self.defaults >= Defaults::V4 {
+        if Feature::StrictFencing.is_default_in(self.defaults) {
             FencingOptions { lease_seconds: SHORT_LEASE_SECONDS, ..first }
         } else {
             first
@@ -344,7 +345,11 @@ impl Options {
 
     /// What this generation asks of the watchdog.
     pub fn watchdog_policy(&self) -> Policy {
-        if self.defaults >= Defaults::V4 { Policy::strict(&self.data_dir) } else { Policy::lenient(&self.data_dir) }
+        if Feature::StrictFencing.is_default_in(self.defaults) {
+            Policy::strict(&self.data_dir)
+        } else {
+            Policy::lenient(&self.data_dir)
+        }
     }
 
     /// Finds contradictions before anything is started.

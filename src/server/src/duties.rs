@@ -113,7 +113,10 @@ pub fn load_balancers(
 }
 
 /// What no namespace may take: all that load balancers leave alone, and the cluster's names.
-pub fn reserved(balancers: LoadBalancers<ServerConfig>) -> impl Fn() -> Reserved + Send + Sync + 'static {
+pub fn reserved(
+    balancers: LoadBalancers<ServerConfig>,
+    below_wildcards: bool,
+) -> impl Fn() -> Reserved + Send + Sync + 'static {
     move || {
         let (config, mut reserved) = (&balancers.config, Reserved::default());
         let (ports, addresses) = balancers.own();
@@ -125,6 +128,7 @@ pub fn reserved(balancers: LoadBalancers<ServerConfig>) -> impl Fn() -> Reserved
         reserved.node_ports = config.services.node_ports().ok();
         reserved.names.extend(config.publish.api_name.clone());
         reserved.names.extend(config.publish.dns.as_ref().map(|dns| dns.zone.clone()));
+        reserved.below_wildcards = below_wildcards;
         reserved
     }
 }

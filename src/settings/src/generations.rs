@@ -33,6 +33,7 @@ pub enum Feature {
     PinImages,
     MountNamespaces,
     StrictReleases,
+    WildcardsOwnNames,
 }
 
 /// One default.
@@ -57,11 +58,13 @@ pub struct Generation {
     pub options: &'static [&'static str],
     /// Its defaults.
     pub rows: &'static [Row],
+    /// From 5 on, what else changes once every row's option is set, on or off.
+    pub as_a_whole: &'static [&'static str],
 }
 
 /// All generations, oldest first.
 pub const GENERATIONS: &[Generation] = &[
-    Generation { number: 1, options: &[], rows: &[] },
+    Generation { number: 1, options: &[], rows: &[], as_a_whole: &[] },
     Generation {
         number: 2,
         options: &[],
@@ -92,6 +95,7 @@ pub const GENERATIONS: &[Generation] = &[
                 change: "Traefik serves Ingresses, and takes ports 80 and 443.",
             },
         ],
+        as_a_whole: &[],
     },
     Generation {
         number: 3,
@@ -128,6 +132,7 @@ pub const GENERATIONS: &[Generation] = &[
                 change: "Machines that join allow `barque cluster upgrade`.",
             },
         ],
+        as_a_whole: &[],
     },
     Generation {
         number: 4,
@@ -149,6 +154,7 @@ pub const GENERATIONS: &[Generation] = &[
                 change: "Nodes that join get a fencing lease of 10 s, and stricter rules for their watchdog.",
             },
         ],
+        as_a_whole: &[],
     },
     Generation {
         number: 5,
@@ -196,9 +202,24 @@ pub const GENERATIONS: &[Generation] = &[
             Row {
                 feature: Feature::StrictReleases,
                 setting: Some(("releases.strict", "true")),
-                change: "An apply restarts workloads whose configuration it changes, and fails on a wrong selector.",
+                change: "An apply restarts workloads whose configuration it changes, refuses taken ports, fails if its \
+                         Services, Ingresses or claims do not work, and runs the hooks of 0.3.0 in Helm's phases.",
             },
         ],
+        as_a_whole: &[
+            "New teams get 5 load balancers and 30 node ports.",
+            "Other namespaces can take names below an unlisted wildcard, unless teams.wildcardsOwnNames is true.",
+        ],
+    },
+    Generation {
+        number: 6,
+        options: &["teams"],
+        rows: &[Row {
+            feature: Feature::WildcardsOwnNames,
+            setting: Some(("teams.wildcardsOwnNames", "true")),
+            change: "A wildcard host that a namespace uses owns the free names below it, as before generation 5.",
+        }],
+        as_a_whole: &[],
     },
 ];
 

@@ -138,21 +138,6 @@ impl ClusterSettings {
         Self::chosen_in(&serde_json::to_value(config).unwrap_or_default())
     }
 
-    /// What a new cluster has before anybody has chosen anything.
-    pub fn for_new_cluster() -> Self {
-        let mut settings = Self::default();
-        for (option, value) in generations::rows_after(Defaults::LATEST.into()).filter_map(|row| row.setting) {
-            settings.set(option, serde_json::from_str(value).expect("the table's values are JSON"));
-        }
-        settings
-    }
-
-    /// Whether the cluster has a generation from 5 on: every option of its rows, and of those before, is on or off.
-    /// Only a master's file records the earlier generations, so they count as present.
-    pub fn has_generation(&self, number: u8) -> bool {
-        generations::settings_through(number).all(|(option, _)| self.get(option).is_some())
-    }
-
     /// The value of an option or a section, such as `loadBalancers.pools`.
     pub fn get(&self, option: &str) -> Option<&Value> {
         tree::get(&self.0, option)

@@ -3,6 +3,7 @@
 
 mod compare;
 mod document;
+mod generation;
 mod local;
 mod tree;
 

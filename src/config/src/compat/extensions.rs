@@ -1,7 +1,7 @@
-//! The options of 0.4.0 as a struct of their own.
+//! The options since 0.4.0 as a struct of their own. It has them all, so that its users can read a new cluster's settings.
 
 use barque_input::{Problem, from_value};
-use barque_settings::{ConfigError, extensions};
+use barque_settings::{ConfigError, extensions, generations};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,6 +13,7 @@ use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 use crate::server::ServerConfig;
+use crate::teams::TeamsConfig;
 
 /// The options that [`ServerConfig`] and its sections lack. The default of each
 /// is what a running cluster did before the option existed.
@@ -40,13 +41,15 @@ pub struct Extensions {
     pub notifications: NotificationsConfig,
     /// What `barque apply` does and checks.
     pub releases: ReleasesConfig,
+    /// How isolated namespaces share the cluster.
+    pub teams: TeamsConfig,
 }
 
 impl Extensions {
-    /// The generation that added these options.
-    pub const GENERATION: u8 = 5;
+    /// What a joining master declares in place of its generation of defaults.
+    pub const GENERATION: u8 = generations::LATEST;
 
-    /// What that generation turns on.
+    /// What a new cluster gets in its settings.
     pub fn for_new_cluster() -> Self {
         Self {
             rebalance: Some(true),
@@ -55,6 +58,7 @@ impl Extensions {
             images: ImagesConfig { copy_between_nodes: Some(true), pin_compose_projects: Some(true) },
             nodes: NodesConfig { mount_namespaces: Some(true) },
             releases: ReleasesConfig { strict: Some(true) },
+            teams: TeamsConfig { wildcards_own_names: Some(true) },
             ..Self::default()
         }
     }
@@ -107,6 +111,7 @@ impl Extensions {
             nodes: config.nodes,
             notifications: config.notifications.clone(),
             releases: config.releases,
+            teams: config.teams,
         }
     }
 
@@ -122,6 +127,7 @@ impl Extensions {
             nodes: self.nodes,
             notifications: self.notifications.clone(),
             releases: self.releases,
+            teams: self.teams,
         }
     }
 }

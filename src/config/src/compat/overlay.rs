@@ -101,6 +101,7 @@ impl Overlay {
             nodes: whole.nodes,
             notifications: whole.notifications.clone(),
             releases: whole.releases,
+            teams: whole.teams,
         };
         Ok((narrow(whole), extensions))
     }

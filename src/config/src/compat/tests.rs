@@ -7,11 +7,13 @@ use crate::{AgentConfig, AgentExtensions, Extensions, MasterConfig, Overlay, Ser
 
 const MACHINE: &str = "id: 1, name: m1, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
                        tls: {ca: a, certificate: b, key: c}";
-const SECTIONS: [&str; 11] = [
+const SECTIONS: [&str; 13] = [
     "defaults: 4, controllers: [job], backup: {keep: 3}",
     "failover: {rebalance: false, replaceStuckPods: true, replacePods: true, terminationDelayMs: 1}",
     "failover: {drainUnfitMasters: true}, images: {copyBetweenNodes: true}, releases: {strict: false}, nodes: {}",
     "volumes: {nfs: 'files:/srv', ceph: {monitors: a, pool: p, keyFile: /k}}, notifications: {caFile: /ca}",
+    "teams: {wildcardsOwnNames: false}",
+    "teams: {zzz: 1}",
     "zzz: 1",
     "failover: 1",
     "failover: {zzz: 1}",
@@ -57,8 +59,9 @@ fn an_agents_file_is_read_and_written_as_released() {
 }
 
 #[test]
-fn the_table_has_the_released_generation() {
-    let generation = generations::GENERATIONS.iter().find(|it| it.number == Extensions::GENERATION).unwrap();
-    assert!(Extensions::names().eq(generation.options.iter().copied()));
+fn the_adapters_agree_with_the_table() {
+    let mut options: Vec<&str> = generations::options_after(0).collect();
+    options.sort_unstable();
+    assert_eq!(Extensions::names().collect::<Vec<_>>(), options);
     assert_eq!(generations::Feature::MountNamespaces.generation(), AgentExtensions::MOUNTS_NAMESPACES_SINCE);
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use barque_runtime::{
     Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext, Write, WriteKind,
 };
+use barque_settings::generations::Feature;
 use barque_settings::{Defaults, IngressAddon, TraefikOptions};
 use barque_store::{EventKind, Record, Snapshot};
 use serde_json::{Map, Value, json};
@@ -126,7 +127,7 @@ impl Controller for IngressController {
 fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatures) -> Reconcile {
     let mut plan = Reconcile::done();
     let additions = Additions {
-        tuned_connections: features.defaults >= Defaults::V3,
+        tuned_connections: Feature::IngressTimeouts.is_default_in(features.defaults),
         route: features.acme.then(|| (challenges::ROUTE, challenges::marker(snapshot))),
     };
     let all = manifests::all(options, &additions, &Placement::of(snapshot));

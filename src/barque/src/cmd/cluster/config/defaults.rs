@@ -47,7 +47,9 @@ pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> 
     let Flagz { flags } = serde_json::from_slice(&body).map_err(|error| remote.malformed(error))?;
     let defaults = flags.get("defaults").map_or(Ok(1), |number| number.parse::<u8>())?;
     let items = missing(defaults, &flags);
-    output.print(&json!({"defaults": defaults, "items": items}), describe(&items));
+    let wholes: BTreeMap<_, _> =
+        items.iter().map(|it| (it.generation.to_string(), as_a_whole(it.generation))).collect();
+    output.print(&json!({"defaults": defaults, "items": items, "asAWhole": wholes}), describe(&items));
     rollout::warn_of_masters(&overview.masters, overview.versions.last().map_or(0, |latest| latest.version));
     Ok(())
 }
@@ -85,6 +87,10 @@ fn opt_in(row: &Row) -> OptIn {
     OptIn { feature: row.feature, generation, change: row.change, command, on_each_master: row.setting.is_none() }
 }
 
+fn as_a_whole(generation: u8) -> &'static [&'static str] {
+    generations::GENERATIONS.iter().find(|it| it.number == generation).map(|it| it.as_a_whole).unwrap_or_default()
+}
+
 fn describe(items: &[OptIn]) -> String {
     if items.is_empty() {
         return "Nothing is left to opt in to: each default is on, or an option overrides it.".to_owned();
@@ -98,6 +104,11 @@ fn describe(items: &[OptIn]) -> String {
                 lines.push("    # On one master at a time. This turns on everything above.".to_owned());
             }
             lines.push(format!("    {}", together[0].command));
+        }
+        let changes = as_a_whole(generation[0].generation);
+        if !changes.is_empty() {
+            lines.push("  Once all of these options are set, to true or false:".to_owned());
+            lines.extend(changes.iter().map(|change| format!("  - {change}")));
         }
     }
     lines.join("\n")
@@ -126,6 +137,16 @@ mod tests {
     fn a_new_cluster_lacks_nothing_and_the_oldest_everything() {
         assert!(missing_in(4, &ClusterSettings::for_new_cluster()).is_empty());
         assert_eq!(missing_in(1, &ClusterSettings::default()).len(), generations::rows_after(0).count());
+    }
+
+    #[test]
+    fn only_an_incomplete_generation_says_what_comes_with_it() {
+        for (unset, expected) in [("releases.strict", true), ("teams.wildcardsOwnNames", false)] {
+            let mut settings = ClusterSettings::for_new_cluster();
+            settings.set(unset, json!(null));
+            let text = describe(&missing_in(4, &settings));
+            assert_eq!(text.contains("New teams get"), expected, "{text}");
+        }
     }
 
     #[test]

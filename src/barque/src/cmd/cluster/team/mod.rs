@@ -2,16 +2,17 @@
 //! objects with the caller's own rights.
 
 mod account;
-mod generation;
 mod manifests;
 mod settings;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use barque_admin::call::CallError;
+use barque_admin::call::{CallError, Options};
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_admin::routes::GetSurvival;
 use barque_admin::routes::releases::Apply;
+use barque_admin::routes::{GetSettings, GetSurvival};
+use barque_config::cluster_settings::ClusterSettings;
 use barque_teams::PLUGIN;
 use barque_teams::advice::PRIORITY_QUOTA;
 use barque_teams::review::NAME;
@@ -29,6 +30,8 @@ use super::access::input::{self, RoleName};
 use crate::cmd::output::Output;
 
 const FIELD_MANAGER: &str = "barque-team";
+/// A dry run works offline, so it asks each master once, and briefly.
+const DRY_RUN: Options<'static> = Options::new(Duration::from_secs(1), Duration::ZERO);
 
 /// What `barque cluster team` does.
 #[derive(Debug, Subcommand)]
@@ -186,9 +189,9 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
 /// Decides [`Team::grants_ports`], and says why unless the cluster is known to be new.
 async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool, CallError> {
     let command = format!("barque cluster team create {name} --existing");
-    match generation::is_older(remote).await {
-        Ok(false) => Ok(true),
-        Ok(true) => {
+    match cluster_settings(remote, if dry_run { DRY_RUN } else { Options::DEFAULT }).await {
+        Ok(settings) if settings.has_generation(5) => Ok(true),
+        Ok(_) => {
             barque_process::errln!(
                 "Warning: this cluster lacks the defaults of 0.4.0, so only flags give a team load balancers and \
                  node ports; for those of newer clusters, run `{command} --load-balancers 5 --node-ports 30`"
@@ -205,6 +208,12 @@ async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool
         }
         Err(error) => Err(error),
     }
+}
+
+async fn cluster_settings(remote: &Remote, options: Options<'_>) -> Result<ClusterSettings, CallError> {
+    let mut overview = remote.call_with(GetSettings { history: false, secrets: false }, options).await?.body;
+    let Some(latest) = overview.versions.pop() else { return Ok(ClusterSettings::default()) };
+    serde_json::from_value(latest.settings).map_err(|error| remote.malformed(error))
 }
 
 async fn read(remote: &Remote, name: &str) -> Result<Present, CallError> {
