@@ -1,42 +1,29 @@
 //! What an upgrade changes for an object, so that `barque cluster upgrade` can name it beforehand.
 //!
-//! Each function returns the consequence and its remedy, or `None` if the object is not affected.
+//! Each function returns the wildcards or the type of volume, or `None` if the object is not affected.
 
 use barque_api::Object;
 use barque_api::validation::Fields as _;
 
-use crate::hosts::{self, ANNOTATION, PRIORITY, Usage};
+use crate::hosts::{self, ANNOTATION, Usage};
 use crate::stored::of_pod;
 
 /// For an Ingress or a Service and its Namespace, in an upgrade from 0.3.0 with isolated namespaces.
 pub fn wildcard_loses_names(object: &Object, namespace: &Object) -> Option<String> {
-    let wildcards = unlisted_wildcards(object, namespace).filter(|_| hosts::is_fallback(object))?;
-    Some(format!(
-        "it is a fallback, so other namespaces can take names below {wildcards}; \
-         to prevent that, list all of the namespace's hosts in its annotation {ANNOTATION}"
-    ))
+    unlisted_wildcards(object, namespace).filter(|_| hosts::is_fallback(object))
 }
 
 /// For the same objects, in an upgrade from 0.4.0 of a cluster that gets [`crate::Reserved::below_wildcards`].
 pub fn wildcard_regains_names(object: &Object, namespace: &Object) -> Option<String> {
-    let wildcards = unlisted_wildcards(object, namespace).filter(|_| !hosts::is_fallback(object))?;
-    Some(format!(
-        "other namespaces keep their names below {wildcards}, but can add none; \
-         to allow that, annotate it with {PRIORITY}=1"
-    ))
+    unlisted_wildcards(object, namespace).filter(|_| !hosts::is_fallback(object))
 }
 
-/// For a Pod or a workload, in an upgrade from a release before 0.4.0. `template` is the path of its Pod template,
-/// or empty.
+/// For a workload, Pod or PersistentVolume, in an upgrade from a release before 0.4.0. `template` is the path of its
+/// Pod template, or empty.
 pub fn volume_gets_mounted(object: &Object, template: &[&str]) -> Option<String> {
-    let volumes = of_pod(object, template, &["spec"]).list("volumes");
-    let source = ["rbd", "cephfs", "glusterfs"]
-        .into_iter()
-        .find(|source| volumes.iter().any(|it| it.given(source).is_some()))?;
-    let formats = if source == "rbd" { ", and formatted if it is blank" } else { "" };
-    Some(format!(
-        "its {source} volume will be mounted without a check of rights{formats}; delete the workload if it must not start"
-    ))
+    let spec = of_pod(object, template, &["spec"]);
+    let is_used = |source: &&str| spec.list("volumes").iter().chain([spec]).any(|it| it.given(source).is_some());
+    ["rbd", "cephfs", "glusterfs"].into_iter().find(is_used).map(str::to_owned)
 }
 
 fn unlisted_wildcards(object: &Object, namespace: &Object) -> Option<String> {

@@ -1,9 +1,18 @@
-//! `barque cluster upgrade`: the arguments and the summary of [`barque_operations::upgrade`].
+//! `barque cluster upgrade`: the arguments, the preflight and the summary of [`barque_operations::upgrade`].
+
+mod changes;
+pub mod flagz;
+mod preflight;
+mod report;
+#[cfg(test)]
+mod tests;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use barque_admin::remote::RemoteArgs;
+use barque_admin::remote::{Remote, RemoteArgs};
 use barque_operations::upgrade::{self, Options, Outcome, UpgradeError};
+use barque_process::{errln, outln};
 use barque_upgrade::{Digest, TIMEOUT_SECONDS};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
@@ -13,13 +22,16 @@ use crate::cmd::output::Output;
 
 /// Options of `barque cluster upgrade`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("goal").required(true).args(["binary", "restart_only", "abort"])))]
+#[command(group(ArgGroup::new("goal").args(["binary", "restart_only", "abort"])))]
+#[command(group(
+    ArgGroup::new("task").required(true).multiple(true).args(["binary", "restart_only", "abort", "dry_run"])
+))]
 pub struct UpgradeArgs {
     /// The new binary, which is sent to every machine.
     #[arg(long, value_name = "FILE", requires = "sha256")]
     binary: Option<PathBuf>,
     /// Its SHA-256 checksum, as sha256sum prints it.
-    #[arg(long, value_name = "HEX", conflicts_with_all = ["restart_only", "abort"])]
+    #[arg(long, value_name = "HEX", requires = "binary", conflicts_with_all = ["restart_only", "abort"])]
     sha256: Option<Digest>,
     /// Restart the services whose binary a package has replaced.
     #[arg(long)]
@@ -33,12 +45,20 @@ pub struct UpgradeArgs {
     /// Do not take a backup first.
     #[arg(long)]
     skip_backup: bool,
-    /// How long a restarted service may take to become healthy, 10 to 3600.
+    /// How long a restarted service may take to become healthy, 10 to 3600. It also limits the preflight.
     #[arg(long, value_name = "SECONDS", default_value_t = 180, value_parser = timeout_seconds)]
     timeout: u32,
-    /// Check the cluster and print the restarts; change nothing.
+    /// Check the cluster and print the restarts; change nothing. Alone, only name what this version changes.
     #[arg(long)]
     dry_run: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
+    #[error("the preflight is incomplete")]
+    Incomplete,
 }
 
 fn timeout_seconds(text: &str) -> Result<u32, String> {
@@ -47,8 +67,19 @@ fn timeout_seconds(text: &str) -> Result<u32, String> {
 }
 
 /// Runs the command.
-pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> Result<(), UpgradeError> {
-    let UpgradeArgs { binary, sha256, abort, skip, skip_backup, timeout, dry_run, .. } = args;
+pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> Result<(), CommandError> {
+    let UpgradeArgs { binary, sha256, restart_only, abort, skip, skip_backup, timeout, dry_run } = args;
+    if !abort {
+        let remote = Remote::open(&connection).map_err(UpgradeError::Remote)?;
+        let report = preflight::run(&remote, Duration::from_secs(timeout.into())).await;
+        errln!("{}", report.text());
+        if binary.is_none() && !restart_only {
+            if output == Output::Json {
+                outln!("{:#}", report.json());
+            }
+            return if report.unchecked.is_empty() { Ok(()) } else { Err(CommandError::Incomplete) };
+        }
+    }
     let args = Options { binary, sha256, abort, skip, skip_backup, timeout, dry_run };
     let mut rows = vec![["ROLE", "NAME", "VERSION", "SHA256"].map(str::to_owned).to_vec()];
     let mut items: Vec<Value> = Vec::new();

@@ -1,0 +1,282 @@
+//! The table of what behaves differently after an upgrade to this version, and for which objects. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use barque_api::Object;
+use barque_api::hooks::{entries, is_hook};
+use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use barque_api::manifest::runs_first;
+use barque_api::validation::Fields as _;
+use barque_api::volume_properties::{SCRATCH_REMEDY, fenced_data};
+use barque_config::generations::{self, Feature};
+use barque_teams::rights::{GROUP, Right, VERB};
+use barque_teams::{INGRESSES, PLUGIN, SERVICES, upgrade};
+use serde_json::{Value, json};
+
+use super::flagz::Flags;
+use crate::cmd::release::hooks::{former, inputs};
+
+/// Major and minor.
+pub type Version = (u32, u32);
+
+/// The table lacks what changed up to this version.
+pub const OLDEST: Version = (0, 3);
+const UP_TO_0_3: Range<Version> = (0, 0)..(0, 4);
+const ONLY_0_4: Range<Version> = (0, 4)..(0, 5);
+
+const WORKLOADS: &[&str] = &[
+    "cronjobs.batch",
+    "daemonsets.apps",
+    "deployments.apps",
+    "jobs.batch",
+    "pods",
+    "replicasets.apps",
+    "replicationcontrollers",
+    "statefulsets.apps",
+];
+pub const VOLUMES: &str = "persistentvolumes";
+
+/// An object, and what the rules need to know of others.
+pub struct Subject<'a> {
+    pub object: &'a Object,
+    /// Empty if it has none.
+    pub namespace: &'a Object,
+    /// The volumes of that namespace's claims, by the claims' names.
+    pub volumes: &'a BTreeMap<String, PersistentVolume>,
+    pub release: Option<&'a str>,
+}
+
+/// Says which part of an object is affected, if any.
+type Rule = fn(&Subject<'_>) -> Option<String>;
+
+/// What a change affects.
+#[derive(Clone, Copy)]
+pub enum Scope {
+    /// Something that the API does not show.
+    Cluster,
+    /// Objects with these storage names.
+    Objects(&'static [&'static str], Rule),
+    /// The members of releases, of any kind.
+    Members(Rule),
+}
+
+pub struct Change {
+    pub code: &'static str,
+    /// The versions that behave otherwise.
+    pub from: Range<Version>,
+    /// Whether a cluster with these options gets it.
+    pub when: fn(&Flags) -> bool,
+    pub scope: Scope,
+    pub effect: &'static str,
+    pub remedy: &'static str,
+}
+
+pub const CHANGES: &[Change] = &[
+    Change {
+        code: "HookPhases",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Members(later_phases),
+        effect: "These objects become Helm hooks, which run in their phases instead of with the rest of the release.",
+        remedy: "to keep one an ordinary object, remove helm.sh/hook from its manifest",
+    },
+    Change {
+        code: "OmittedHooks",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "Rollback and delete hooks are no longer left out. Only your files show whether you have any.",
+        remedy: "remove those that must not run before you apply the files again",
+    },
+    Change {
+        code: "JobInputs",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Objects(&["jobs.batch"], job_inputs),
+        effect: "These Jobs also run again when their ConfigMap or Secret changes, or their claim is replaced.",
+        remedy: "make each safe to repeat, or remove it from the files",
+    },
+    Change {
+        code: "FencedHostPath",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Objects(WORKLOADS, fenced_paths),
+        effect: "These fenced workloads no longer fail over if the path is on the node's own disk.",
+        remedy: SCRATCH_REMEDY,
+    },
+    Change {
+        code: "InlineVolumes",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Objects(WORKLOADS, |it| upgrade::volume_gets_mounted(it.object, template(it.object)?)),
+        effect: "These workloads get their volumes without a check of rights. A blank RBD image is formatted.",
+        remedy: "delete those that must not start",
+    },
+    Change {
+        code: "PersistentVolumes",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Objects(&[VOLUMES], |it| upgrade::volume_gets_mounted(it.object, &[])),
+        effect: "Pods that wait for these volumes start. A blank RBD image is formatted.",
+        remedy: "delete the workloads that must not start",
+    },
+    Change {
+        code: "NfsRight",
+        from: UP_TO_0_3,
+        when: isolates_namespaces,
+        scope: Scope::Objects(
+            &["clusterroles.rbac.authorization.k8s.io", "roles.rbac.authorization.k8s.io"],
+            nfs_right,
+        ),
+        effect: "These roles also allow rbd, cephfs and glusterfs volumes.",
+        remedy: "delete their bindings for teams that must not reach such servers",
+    },
+    Change {
+        code: "WildcardLosesNames",
+        from: UP_TO_0_3,
+        when: isolates_namespaces,
+        scope: Scope::Objects(&[INGRESSES, SERVICES], |it| upgrade::wildcard_loses_names(it.object, it.namespace)),
+        effect: "These wildcards have the priority of a fallback, so other namespaces can take the names below them.",
+        remedy: "list all of the namespace's hosts in its annotation barque.dev/hosts",
+    },
+    Change {
+        code: "BackupPipeline",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Objects(WORKLOADS, backup_pipeline),
+        effect: "These workloads' backups fail if any part of the command's pipeline does.",
+        remedy: "if a part may fail, write it as `{ PART || true; }`",
+    },
+    Change {
+        code: "OldCommands",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "An old barque command restores a volume's newest backup, even one that the masters have found bad.",
+        remedy: "upgrade every copy of the command, also in CI",
+    },
+    Change {
+        code: "ProbePort",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "Firewalls are not checked. As before, a hung agent's machine looks dead if TCP port 9 is filtered.",
+        remedy: "open that port between the machines",
+    },
+    Change {
+        code: "ReleaseWarnings",
+        from: ONLY_0_4,
+        when: |flags| flags.get("releases.strict").is_none_or(|value| value != "true"),
+        scope: Scope::Objects(&[INGRESSES, "persistentvolumeclaims", SERVICES], |it| {
+            it.release.map(|name| format!("release {name}"))
+        }),
+        effect: "If these do not work, or their port is taken, an apply only warns. It neither fails nor rolls back.",
+        remedy: "run `barque cluster config set releases.strict=true`; \
+                 an apply then also restarts workloads whose configuration it changes",
+    },
+    Change {
+        code: "WildcardRegainsNames",
+        from: ONLY_0_4,
+        when: |flags| {
+            let chosen = flags.get("teams.wildcardsOwnNames");
+            isolates_namespaces(flags) && chosen.map_or_else(|| lacks_generation_5(flags), |value| value == "true")
+        },
+        scope: Scope::Objects(&[INGRESSES, SERVICES], |it| upgrade::wildcard_regains_names(it.object, it.namespace)),
+        effect: "Other namespaces keep their names below these wildcards, but can add none.",
+        remedy: "annotate each with traefik.ingress.kubernetes.io/router.priority=1, \
+                 or run `barque cluster config set teams.wildcardsOwnNames=false` after the upgrade",
+    },
+    Change {
+        code: "TeamPorts",
+        from: ONLY_0_4,
+        when: lacks_generation_5,
+        scope: Scope::Cluster,
+        effect: "New teams get no load balancers or node ports. Existing teams keep theirs.",
+        remedy: "pass `--load-balancers 5 --node-ports 30` to `barque cluster team create`",
+    },
+    Change {
+        code: "AdvisoryFindings",
+        from: ONLY_0_4,
+        when: lacks_generation_5,
+        scope: Scope::Cluster,
+        effect: "`barque cluster status --check` passes despite early warnings, such as a disk that is 81% full.",
+        remedy: "turn on or off each option of generation 5 that `barque cluster config defaults` lists",
+    },
+];
+
+fn lacks_generation_5(flags: &Flags) -> bool {
+    generations::settings_through(5).any(|(option, _)| !flags.contains_key(option))
+}
+
+fn isolates_namespaces(flags: &Flags) -> bool {
+    let lists = |option: &str| flags.get(option).is_some_and(|plugins| plugins.contains(PLUGIN));
+    let defaults = flags.get("defaults").and_then(|number| number.parse::<u8>().ok());
+    lists("admission.enable")
+        || (defaults >= Some(Feature::NamespaceIsolation.generation()) && !lists("admission.disable"))
+}
+
+/// The path of a workload's Pod template. `None` if its controller is named instead.
+fn template(object: &Object) -> Option<&'static [&'static str]> {
+    let built_in = ["apps/v1", "batch/v1"];
+    if object.controller().is_some_and(|owner| built_in.contains(&owner.api_version.as_str())) {
+        return None;
+    }
+    match object.kind() {
+        "Pod" => Some(&[]),
+        "CronJob" => Some(&["spec", "jobTemplate", "spec", "template"]),
+        _ => Some(&["spec", "template"]),
+    }
+}
+
+fn of_pod<'a>(object: &'a Object, template: &[&str], path: &[&str]) -> Option<&'a Value> {
+    object.get(&[template, path].concat())
+}
+
+fn later_phases(subject: &Subject<'_>) -> Option<String> {
+    let object = json!(subject.object.0);
+    let mut phases = entries(&object, "helm.sh/hook");
+    phases.retain(|phase| phase.starts_with("post-") || phase == "pre-rollback" || phase == "pre-delete");
+    (is_hook(&object) && !phases.is_empty()).then(|| phases.join(", "))
+}
+
+fn job_inputs(subject: &Subject<'_>) -> Option<String> {
+    let job = json!(subject.object.0);
+    let mut names: Vec<String> = inputs::named(&job, "").iter().map(|(_, it)| barque_api::hooks::name(it)).collect();
+    names.sort();
+    names.dedup();
+    (runs_first(&job) && !former::was_hook(&job) && !names.is_empty()).then(|| names.join(", "))
+}
+
+fn fenced_paths(subject: &Subject<'_>) -> Option<String> {
+    let object = subject.object;
+    // Only its Pods name a StatefulSet's claims.
+    let is_replica = object.controller().is_some_and(|owner| owner.kind == "StatefulSet");
+    let path: &[&str] = if is_replica { &[] } else { template(object)? };
+    let pod = json!({"metadata": of_pod(object, path, &["metadata"])?, "spec": of_pod(object, path, &["spec"])?});
+    match serde_json::from_value::<Pod>(pod) {
+        Ok(pod) => {
+            let paths = fenced_data(&pod, subject.volumes.iter().map(|(claim, volume)| (claim.as_str(), volume)));
+            (!paths.is_empty()).then(|| paths.join(", "))
+        }
+        Err(error) => Some(format!("not checked: {error}")),
+    }
+}
+
+/// A rule for all API groups was meant to allow everything.
+fn nfs_right(subject: &Subject<'_>) -> Option<String> {
+    let grants = |rule: &Value| {
+        let covers = |list: &str, wanted: &str| rule.texts(list).any(|it| it == wanted || it == "*");
+        rule.texts("apiGroups").any(|it| it == GROUP)
+            && covers("verbs", VERB)
+            && covers("resources", Right::Nfs.resource())
+    };
+    subject.object.list("rules").iter().any(grants).then(|| "the right nfs".to_owned())
+}
+
+/// The command is not shown, because it may contain a password.
+fn backup_pipeline(subject: &Subject<'_>) -> Option<String> {
+    const COMMAND: &str = "barque.dev/backup-command";
+    let command = of_pod(subject.object, template(subject.object)?, &["metadata", "annotations", COMMAND])?;
+    command.as_str()?.replace("||", "").contains('|').then(|| COMMAND.to_owned())
+}
