@@ -4,28 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_config::generations::{self, Feature, Row};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
-use tokio_tungstenite::tungstenite::http;
 
 use super::{api, rollout};
+use crate::cmd::cluster::upgrade::flagz::{self, Flags};
 use crate::cmd::output::Output;
 
-const FLAGZ_TYPE: &str = "application/json;as=Flagz;g=config.k8s.io;v=v1beta1";
-const FLAGZ_TIMEOUT: Duration = Duration::from_secs(30);
 const MASTER_FILE: &str = "/etc/barque/server.yaml";
-
-/// The options that have a value, by the names that `--set` takes.
-type Flags = BTreeMap<String, String>;
-
-#[derive(Deserialize)]
-struct Flagz {
-    flags: Flags,
-}
 
 /// A default that the cluster lacks.
 #[derive(Serialize)]
@@ -41,10 +30,7 @@ struct OptIn {
 pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> {
     // This also finds a master that responds.
     let overview = api::overview(remote, api::LATEST).await?;
-    let url = format!("{}/flagz", remote.responder().trim_end_matches('/'));
-    let request = http::Request::get(url).header("accept", FLAGZ_TYPE).body(Vec::new())?;
-    let body = remote.forward(request, FLAGZ_TIMEOUT).await?.error_for_status()?.bytes().await?;
-    let Flagz { flags } = serde_json::from_slice(&body).map_err(|error| remote.malformed(error))?;
+    let flags = flagz::read(remote).await?;
     let defaults = flags.get("defaults").map_or(Ok(1), |number| number.parse::<u8>())?;
     let items = missing(defaults, &flags);
     let wholes: BTreeMap<_, _> =

@@ -13,6 +13,7 @@ use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::routes::releases::Apply;
 use barque_admin::routes::{GetSettings, GetSurvival};
 use barque_config::cluster_settings::ClusterSettings;
+use barque_config::generations;
 use barque_teams::PLUGIN;
 use barque_teams::advice::PRIORITY_QUOTA;
 use barque_teams::review::NAME;
@@ -27,6 +28,7 @@ use self::settings::Settings;
 use super::access::api::{self, AccessError, RBAC};
 use super::access::grant::{self, GrantArgs};
 use super::access::input::{self, RoleName};
+use super::upgrade::flagz;
 use crate::cmd::output::Output;
 
 const FIELD_MANAGER: &str = "barque-team";
@@ -192,6 +194,12 @@ async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool
     match cluster_settings(remote, if dry_run { DRY_RUN } else { Options::DEFAULT }).await {
         Ok(settings) if settings.has_generation(5) => Ok(true),
         Ok(_) => {
+            // The masters' own files may have the options instead. If that is unknown, the team gets less, and a warning.
+            if let Ok(flags) = flagz::read(remote).await
+                && generations::settings_through(5).all(|(option, _)| flags.contains_key(option))
+            {
+                return Ok(true);
+            }
             barque_process::errln!(
                 "Warning: this cluster lacks the defaults of 0.4.0, so only flags give a team load balancers and \
                  node ports; for those of newer clusters, run `{command} --load-balancers 5 --node-ports 30`"
