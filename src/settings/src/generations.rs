@@ -208,6 +208,7 @@ pub const GENERATIONS: &[Generation] = &[
         ],
         as_a_whole: &[
             "New teams get 5 load balancers and 30 node ports.",
+            "Early warnings, such as a node's low disk space, fail `barque cluster status --check`.",
             "Other namespaces can take names below an unlisted wildcard, unless teams.wildcardsOwnNames is true.",
         ],
     },
