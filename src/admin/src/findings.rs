@@ -193,9 +193,9 @@ pub struct Health {
 }
 
 impl Health {
-    /// The findings of one area.
+    /// The problems of an area, without advisory findings.
     pub fn of(&self, area: Area) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(move |finding| finding.area == area)
+        self.findings.iter().filter(move |finding| finding.area == area && !finding.advisory)
     }
 
     /// Adds a summary for each place to which these masters schedule backups, and a finding if the newest one

@@ -4,13 +4,11 @@
 
 use std::time::Duration;
 
-use barque_model::backoff::Backoff;
-
-/// The pauses of one wait.
+/// The pauses of one wait. Within its bounds, each is an eighth of the wait so far, so polling adds little to it.
 #[derive(Debug)]
 pub struct Pace {
-    backoff: Backoff,
-    last: Duration,
+    min: Duration,
+    max: Duration,
     paused: Duration,
 }
 
@@ -33,8 +31,8 @@ impl Pace {
         Self::between(Duration::from_secs(1), Duration::from_secs(2))
     }
 
-    fn between(initial: Duration, max: Duration) -> Self {
-        Self { backoff: Backoff::new(initial, max), last: Duration::ZERO, paused: Duration::ZERO }
+    fn between(min: Duration, max: Duration) -> Self {
+        Self { min, max, paused: Duration::ZERO }
     }
 
     /// Sleeps until the next round.
@@ -48,9 +46,9 @@ impl Pace {
     }
 
     fn advance(&mut self) -> Duration {
-        self.last = self.backoff.next(self.last);
-        self.paused += self.last;
-        self.last
+        let pause = (self.paused / 8).clamp(self.min, self.max);
+        self.paused += pause;
+        pause
     }
 }
 
@@ -60,13 +58,14 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_a_cap_and_add_up() {
-        for (mut pace, millis) in [
-            (Pace::quick(), [100_u128, 200, 400, 500, 500]),
-            (Pace::slow(), [1_000; 5]),
-            (Pace::for_approval(), [1_000, 2_000, 2_000, 2_000, 2_000]),
+        for (mut pace, expected) in [
+            (Pace::quick(), [100, 112, 500]),
+            (Pace::slow(), [1_000; 3]),
+            (Pace::for_approval(), [1_000, 1_125, 2_000]),
         ] {
-            assert_eq!(millis.map(|_| pace.advance().as_millis()), millis);
-            assert_eq!(pace.paused().as_millis(), millis.iter().sum::<u128>());
+            let pauses: Vec<_> = (0..30).map(|_| pace.advance()).collect();
+            assert_eq!([0, 9, 29].map(|round| pauses[round].as_millis()), expected);
+            assert_eq!(pace.paused(), pauses.iter().sum());
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use barque_chaos::hosts::{Bed, BedError, BedOptions, Host, HostSpec, WATCHDOG_TIMEOUT};
 use barque_config::Defaults;
+use barque_config::generations::Feature;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +78,7 @@ pub fn check(args: &DevArgs) -> Result<(), DevError> {
 
 /// The timeout of the hosts' watchdogs: what an agent of that generation asks of a real device.
 pub fn watchdog_timeout(defaults: Defaults) -> Duration {
-    if defaults >= Defaults::V4 { Duration::from_secs(3) } else { WATCHDOG_TIMEOUT }
+    if Feature::StrictFencing.is_default_in(defaults) { Duration::from_secs(3) } else { WATCHDOG_TIMEOUT }
 }
 
 /// Boots the hosts, if the cluster has any, with the addresses that they had before.

@@ -5,6 +5,7 @@ mod agent_paths;
 mod api;
 mod certificates;
 mod conditions;
+mod failover;
 mod handshakes;
 mod lines;
 mod masters;
@@ -162,6 +163,7 @@ impl ClusterPaths {
                 ceph.add_to(health);
             }
             health.findings.extend(barque_ceph_volumes::health::node_findings(&snapshot, ceph.is_some()));
+            health.findings.extend(failover::blocked(&snapshot));
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));
             if let Err(error) = barque_shipping::add_findings(health, &snapshot, self.world.now()) {
                 health.findings.push(undecodable(Area::Workloads, &error));

@@ -284,7 +284,7 @@ pub(super) fn limits_and_requests(report: &mut Report, resources: &Value, path: 
                 );
             }
             Some(limit) if amount > *limit => {
-                report.invalid(&requests_path, amount.to_string(), &format!("{} {limit}", above_limit(name)))
+                report.invalid(&requests_path, amount.to_string(), &format!("{} {limit}", above_limit(name)));
             }
             None if !rules::overcommit_allowed(name) => {
                 report.required(&limits_path, "Limit must be set for non overcommitable resources");

@@ -13,8 +13,7 @@ use barque_process::errors::chain;
 use serde_json::json;
 
 use crate::cmd::claim_backups as volumes;
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::{Output, bytes};
+use crate::cmd::output::{Output, bytes, table};
 
 /// Why a command fails.
 #[derive(Debug, thiserror::Error)]

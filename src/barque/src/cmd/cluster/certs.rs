@@ -122,7 +122,7 @@ fn table(masters: &BTreeMap<String, Value>) -> String {
             keys.push(format!("{name}: does not have the CA key and cannot renew certificates"));
         }
     }
-    let mut text = super::members::table(&rows);
+    let mut text = crate::cmd::output::table(&rows);
     text.push('\n');
     for key in keys {
         text.push_str(&key);

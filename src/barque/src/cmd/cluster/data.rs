@@ -459,7 +459,7 @@ fn table(items: Vec<ObjectRevision>) -> String {
         let by = if item.by.is_empty() { "<unknown>".to_owned() } else { item.by.join(", ") };
         rows.push(vec![item.revision, item.change, item.time.unwrap_or_else(|| "<unknown>".to_owned()), by]);
     }
-    super::members::table(&rows)
+    crate::cmd::output::table(&rows)
 }
 
 async fn undelete(remote: &Remote, args: &UndeleteArgs, output: Output) -> Result<(), CommandError> {

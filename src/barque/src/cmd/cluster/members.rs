@@ -27,7 +27,7 @@ use super::survive::{resources_text, single_endpoint, stateful_pods_text};
 use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
 use super::{checklist, old_masters, operations, rotate};
 use crate::cmd::cluster::network;
-use crate::cmd::output::{Output, bytes};
+use crate::cmd::output::{Output, bytes, table};
 
 /// Workloads of one fate that are shown by name.
 const MAX_SHOWN: usize = 50;
@@ -211,7 +211,7 @@ async fn show_status(remote: &Remote, output: Output, check: bool, applications:
         _ if applications && json.get("applications").is_none() => {
             Err("the master is too old to check applications".into())
         }
-        (_, _, Some(health)) if applications && health.applications.iter().any(|it| it.severity > Severity::Info) => {
+        (_, _, Some(health)) if applications && !health.applications.is_empty() => {
             Err("an application needs attention".into())
         }
         _ => Ok(()),
@@ -377,19 +377,6 @@ fn join_commands(server: &str, token: &str, created: &CreatedToken) -> [String; 
         format!("sudo barque install --server {server} {token}{role_flag}{flags}"),
         format!("barque {command} {token} --server {server} --name NAME --address HOST{flags}"),
     ]
-}
-
-/// Aligned columns.
-pub fn table(rows: &[Vec<String>]) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let mut out = String::new();
-    for row in rows {
-        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        let _ = writeln!(out, "{}", cells.join("  ").trim_end());
-    }
-    out
 }
 
 fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {

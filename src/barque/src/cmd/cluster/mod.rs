@@ -6,6 +6,7 @@ mod certs;
 mod checklist;
 mod config;
 pub mod data;
+mod flagz;
 pub mod members;
 #[cfg(test)]
 mod mock;

@@ -15,9 +15,8 @@ use barque_process::errln;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::members::table;
 use super::ttl;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, table};
 
 const KINDS: [&str; 7] = ["problem", "application", "outage", "leader", "operation", "release", "failover"];
 const DEFAULT_PERIOD: Duration = Duration::from_hours(24);

@@ -14,8 +14,7 @@ use barque_images::shipped::Name;
 use barque_process::outln;
 use clap::{Args, Subcommand};
 
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::{Output, bytes};
+use crate::cmd::output::{Output, bytes, table};
 use crate::cmd::release::api::dns_label;
 use crate::cmd::release::cluster::Cluster;
 use error::ImageError;

@@ -13,9 +13,8 @@ use serde::Deserialize as _;
 use super::api::{self, dns_label};
 use super::error::ReleaseError;
 use super::hooks::stored::Summary;
-use crate::cmd::cluster::members::table;
 use crate::cmd::current_project::ComposeFiles;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, table};
 
 /// Arguments of `barque history`.
 #[derive(Debug, Args)]

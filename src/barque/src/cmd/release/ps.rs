@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, list, selects, text, title};
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, table};
 
 /// Arguments of `barque ps`.
 #[derive(Debug, Args)]

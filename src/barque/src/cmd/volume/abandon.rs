@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 
 use super::{backups, object_name, restore};
 use crate::cmd::claim_backups;
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, table};
 
 #[derive(Debug, Args)]
 pub struct AbandonArgs {

@@ -12,8 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::object_name;
 use crate::cmd::claim_backups::{fetch, lines, take_all};
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::{Output, bytes};
+use crate::cmd::output::{Output, bytes, table};
 
 /// A claim.
 #[derive(Debug, Args)]

@@ -10,8 +10,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cmd::claim_backups;
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::{Output, bytes};
+use crate::cmd::output::{Output, bytes, table};
 
 #[derive(Debug, Args)]
 pub struct ListArgs {

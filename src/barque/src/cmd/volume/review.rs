@@ -1,5 +1,6 @@
 //! `barque volume verify` and `accept`.
 
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{AcceptVolumeBackups, VerifyVolumeBackups};
 use barque_admin::volume_backups::ClaimBackups;
@@ -23,7 +24,7 @@ pub struct AcceptArgs {
 
 pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Result<(), VolumeError> {
     let (namespace, claim) = (args.claim.namespace(remote), &args.claim.claim);
-    let ClaimBackups { problem, restore, .. } = poll(remote, &namespace, claim).await?;
+    let ClaimBackups { problem, restore, .. } = poll(remote, &namespace, claim, &mut Pace::quick()).await?;
     let (accepted, effect) = if restore.is_some_and(|restore| restore.repository.is_empty()) {
         ("the loss of the data", "to start its Pods without that data")
     } else {
@@ -41,8 +42,9 @@ pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Resul
 
 async fn verify_one(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackups, VolumeError> {
     let mut state = remote.call(VerifyVolumeBackups::request(namespace.to_owned(), claim.to_owned())).await?.body;
+    let mut pace = Pace::quick();
     while state.lineage.as_ref().is_some_and(|lineage| lineage.is_verifying) {
-        state = poll(remote, namespace, claim).await?;
+        state = poll(remote, namespace, claim, &mut pace).await?;
     }
     let lineage = state.lineage.as_ref().ok_or(VolumeError::Interrupted)?;
     lineage.verification_failure.clone().map_or(Ok(state), |why| Err(VolumeError::Step(why)))

@@ -107,5 +107,5 @@ fn table(entries: &[Entry]) -> String {
         ];
         rows.push(cells.map(|cell| cell.escape_debug().to_string()).to_vec());
     }
-    super::members::table(&rows)
+    crate::cmd::output::table(&rows)
 }

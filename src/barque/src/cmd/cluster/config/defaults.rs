@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{api, rollout};
-use crate::cmd::cluster::upgrade::flagz::{self, Flags};
+use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
 
 const MASTER_FILE: &str = "/etc/barque/server.yaml";

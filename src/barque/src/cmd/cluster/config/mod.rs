@@ -153,7 +153,7 @@ fn history(versions: &[Version]) -> String {
         let cells = [it.version.to_string(), it.time.clone(), it.user.clone(), note, it.changed.join(", ")];
         rows.push(cells.map(|cell| cell.replace(char::is_control, " ")).to_vec());
     }
-    super::members::table(&rows)
+    crate::cmd::output::table(&rows)
 }
 
 #[cfg(test)]

@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 
 use crate::cmd::cluster::access::api::{self, AccessError};
 use crate::cmd::cluster::access::{grant, input};
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, table};
 
 /// Keeps accounts apart from the ServiceAccounts and bindings of applications.
 const PREFIX: &str = "barque-account-";

@@ -28,7 +28,7 @@ use self::settings::Settings;
 use super::access::api::{self, AccessError, RBAC};
 use super::access::grant::{self, GrantArgs};
 use super::access::input::{self, RoleName};
-use super::upgrade::flagz;
+use super::flagz;
 use crate::cmd::output::Output;
 
 const FIELD_MANAGER: &str = "barque-team";

@@ -14,7 +14,7 @@ use barque_teams::rights::{GROUP, Right, VERB};
 use barque_teams::{INGRESSES, PLUGIN, SERVICES, upgrade};
 use serde_json::{Value, json};
 
-use super::flagz::Flags;
+use crate::cmd::cluster::flagz::Flags;
 use crate::cmd::release::hooks::{former, inputs};
 
 /// Major and minor.
@@ -155,14 +155,6 @@ pub const CHANGES: &[Change] = &[
         scope: Scope::Cluster,
         effect: "An old barque command restores a volume's newest backup, even one that the masters have found bad.",
         remedy: "upgrade every copy of the command, also in CI",
-    },
-    Change {
-        code: "ProbePort",
-        from: UP_TO_0_3,
-        when: |_| true,
-        scope: Scope::Cluster,
-        effect: "Firewalls are not checked. As before, a hung agent's machine looks dead if TCP port 9 is filtered.",
-        remedy: "open that port between the machines",
     },
     Change {
         code: "ReleaseWarnings",

@@ -1,7 +1,6 @@
 //! `barque cluster upgrade`: the arguments, the preflight and the summary of [`barque_operations::upgrade`].
 
 mod changes;
-pub mod flagz;
 mod preflight;
 mod report;
 #[cfg(test)]
@@ -17,8 +16,7 @@ use barque_upgrade::{Digest, TIMEOUT_SECONDS};
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
-use crate::cmd::cluster::members::table;
-use crate::cmd::output::Output;
+use crate::cmd::output::{Output, table};
 
 /// Options of `barque cluster upgrade`.
 #[derive(Debug, Args)]

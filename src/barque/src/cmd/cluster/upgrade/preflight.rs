@@ -16,8 +16,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::changes::VOLUMES;
-use super::flagz;
 use super::report::Report;
+use crate::cmd::cluster::flagz;
 
 const PAGE_SIZE: usize = 250;
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::changes::{CHANGES, Change, OLDEST, Scope, Subject, VOLUMES, Version};
-use super::flagz::Flags;
+use crate::cmd::cluster::flagz::Flags;
 
 const TARGET: &str = env!("CARGO_PKG_VERSION");
 /// Objects that the text names for one change.

@@ -7,9 +7,9 @@ use clap::{Args as _, Command};
 use serde_json::{Value, json};
 
 use super::changes::VOLUMES;
-use super::flagz::Flags;
 use super::report::Report;
 use super::{UpgradeArgs, preflight};
+use crate::cmd::cluster::flagz::Flags;
 use crate::cmd::cluster::mock;
 
 /// `options` override `defaults: 4`.
