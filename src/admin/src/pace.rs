@@ -65,7 +65,7 @@ mod tests {
         ] {
             let pauses: Vec<_> = (0..30).map(|_| pace.advance()).collect();
             assert_eq!([0, 9, 29].map(|round| pauses[round].as_millis()), expected);
-            assert_eq!(pace.paused(), pauses.iter().sum());
+            assert_eq!(pace.paused(), pauses.iter().sum::<Duration>());
         }
     }
 

@@ -83,7 +83,8 @@ pub struct MasterOverlay {
     /// master's own.
     pub backup: Option<BackupConfig>,
     pub(crate) images: ImagesConfig,
-    pub(crate) nodes: NodesConfig,
+    /// See [`MasterConfig::nodes`].
+    pub nodes: NodesConfig,
     pub(crate) notifications: NotificationsConfig,
     pub(crate) releases: ReleasesConfig,
     pub(crate) teams: TeamsConfig,

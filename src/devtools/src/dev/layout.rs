@@ -212,7 +212,7 @@ impl Layout {
         if with_docker {
             let settings = cluster_settings::local(&members[0].data_dir);
             let of_cluster = settings.get("nodes.mountNamespaces").and_then(Value::as_bool);
-            let mounts_namespaces = extensions.nodes.mount_namespaces.or(of_cluster) == Some(true);
+            let mounts_namespaces = overlay.nodes.mount_namespaces.or(of_cluster) == Some(true);
             for index in 1..=args.agents() {
                 let name = format!("node-{index}");
                 let (zone, on) = (zone_of(index), host_of(index));

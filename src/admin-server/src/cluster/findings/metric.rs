@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_admin::findings::{Area, Health};
+use barque_admin::findings::{Area, Health, Severity};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -59,7 +59,9 @@ impl Collector for FindingsMetric {
         set("unchecked".to_owned(), usize::from(latest.health.is_none()));
         if let Some(health) = &latest.health {
             for area in Area::ALL {
-                set(area.name(), health.of(*area).count());
+                // An advisory warning still deserves an alert.
+                let counted = health.findings.iter().filter(|it| !it.advisory || it.severity > Severity::Info);
+                set(area.name(), counted.filter(|it| it.area == *area).count());
             }
         }
         let help = "Problems that `barque cluster status` shows, by area";

@@ -103,8 +103,16 @@ fn of_area(check: &'static str, area: Area, health: &Health) -> Option<Finding> 
     let problems: Vec<&str> = health.of(area).map(|it| it.problem.as_str()).collect();
     match health.of(area).next() {
         Some(first) => Some(Finding::fail(check, problems.join("; "), &first.remedy)),
-        None => Some(Finding::ok(check, health.summary.get(&area)?)),
+        None => {
+            advisory(check, health, |it| it == area).or_else(|| Some(Finding::ok(check, health.summary.get(&area)?)))
+        }
     }
+}
+
+/// Warns of the first advisory finding in some areas.
+fn advisory(check: &'static str, health: &Health, is_wanted: impl Fn(Area) -> bool) -> Option<Finding> {
+    let first = health.findings.iter().find(|it| it.advisory && is_wanted(it.area))?;
+    Some(Finding::warn(check, &first.problem, &first.remedy))
 }
 
 /// Of masters that send no findings. A client behind a load balancer cannot ask each of them, so that only warns.
@@ -147,11 +155,12 @@ fn quorum(status: &ClusterStatus) -> Finding {
 
 fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
     let areas = OWN_CHECKS.iter().map(|(_, area, ..)| *area).chain([Area::VolumeBackups, Area::Notifications]);
-    let elsewhere = areas.flat_map(|area| health.into_iter().flat_map(move |health| health.of(area)));
+    let elsewhere = areas.clone().flat_map(|area| health.into_iter().flat_map(move |health| health.of(area)));
     let elsewhere: Vec<&String> = elsewhere.map(|it| &it.problem).collect();
     let problems: Vec<&str> = status.problems.iter().filter(|it| !elsewhere.contains(it)).map(String::as_str).collect();
     if problems.is_empty() {
-        return Finding::ok("health", "the masters report no problem");
+        let warning = health.and_then(|health| advisory("health", health, |area| areas.clone().all(|it| it != area)));
+        return warning.unwrap_or_else(|| Finding::ok("health", "the masters report no problem"));
     }
     Finding::fail("health", problems.join("; "), "see `barque cluster status`")
 }
