@@ -4,7 +4,8 @@
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
 export CARGO_TERM_COLOR ?= auto
 
-# The cargo profile: dev compiles quickest, ci suits long runs of clusters, optimized suits benchmarks, and users install release.
+# The cargo profile: dev compiles quickest, ci suits long runs of clusters, and release is what users install and benchmarks measure.
+# optimized is another name for release.
 PROFILE := dev
 ifeq ($(filter dev ci optimized release,$(PROFILE)),)
 $(error PROFILE must be dev, ci, optimized or release, not "$(PROFILE)")
@@ -13,8 +14,8 @@ DEBUG_BUILD = $(filter dev ci,$(PROFILE))
 previous conformance commands differential interoperability jepsen game-day simulate scenarios fuzz drill: PROFILE := ci
 test-%: PROFILE := ci
 drill-%: PROFILE := ci
-bench instructions: PROFILE := optimized
-bench-%: PROFILE := optimized
+bench instructions: PROFILE := release
+bench-%: PROFILE := release
 install dist: override PROFILE := release
 # Unlike other builds, these also mark uncommitted changes in `barque --version`.
 install dist: export BARQUE_COMMIT ?= $(shell [ ! -e .git ] || git describe --always --abbrev=12 --dirty --exclude '*')
@@ -125,10 +126,11 @@ WORKSPACE = $(PACKAGE_FLAGS) --profile $(PROFILE)
 rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
 
 # From an empty cache, on two cores of a 2 GHz Xeon.
-BUILD_TIME = $(if $(filter dev,$(PROFILE)),12 minutes,$(if $(DEBUG_BUILD),16 minutes,an hour))
+BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 minutes,45 minutes))
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
 define compile
+@[ $(PROFILE) != optimized ] || [ -e $(OUT) ] || { mkdir -p $(CARGO_TARGET_DIR)/release && ln -sfn release $(OUT); }
 @[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
   'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
 @$(rocksdb)
@@ -141,7 +143,7 @@ packages:
 deps: packages ## Install what is missing (Debian packages, RocksDB)
 	@$(rocksdb)
 
-build: packages ## Build the binary (PROFILE=optimized for a fast one, or ci for one in between; also for dev and all tests)
+build: packages ## Build the binary (PROFILE=release for a fast one, or ci for one in between; also for dev and all tests)
 	$(call compile,--bin barque)
 
 install: packages ## Build and install the release binary (PREFIX=/usr/local)

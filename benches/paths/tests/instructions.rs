@@ -26,7 +26,7 @@ const TUNABLES: &str = "glibc.cpu.x86_rep_movsb_threshold=0x7fffffff:\
 type Counts = BTreeMap<String, u64>;
 
 #[test]
-#[ignore = "needs the optimized profile: make instructions"]
+#[ignore = "needs the release profile: make instructions"]
 fn hot_paths_cost_what_is_recorded() {
     let header = header();
     if std::env::var_os("BARQUE_UPDATE_INSTRUCTIONS").is_some() {
@@ -56,7 +56,8 @@ fn header() -> String {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let version = printed(Command::new(rustc).arg("--version"));
     let profile = Path::new(PROGRAM).parent().and_then(Path::file_name).expect("the directory of a profile");
-    format!("# {}, {ARCH}-{OS}, {}", version.trim(), profile.display())
+    let profile = profile.to_string_lossy().replace("optimized", "release");
+    format!("# {}, {ARCH}-{OS}, {profile}", version.trim())
 }
 
 fn count() -> Counts {
