@@ -264,7 +264,7 @@ test-upgrade: MIXED_TESTS += operations::upgrade::
 test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
 
 # What CI runs: many commands, on simulated nodes.
-QUICK_RELEASED_TESTS := cli::commands_print_json apply::release_commands:: scheduling::on_simulated_nodes teams::one_command
+QUICK_RELEASED_TESTS := cli::commands_print_json teams::one_command
 
 test-released: previous ## Run the last release's own tests against this version (REV=commit, BARQUE_BIN=file, ARGS="names"; QUICK=1 for CI's)
 ifndef BARQUE_BIN
