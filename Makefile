@@ -5,10 +5,10 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
 export CARGO_TERM_COLOR ?= auto
 
 # The cargo profile: dev compiles quickest, ci suits long runs of clusters, and release is what users install and benchmarks measure.
-# optimized is another name for release.
+# optimized is another name for release, and dist adds link-time optimization for packages.
 PROFILE := dev
-ifeq ($(filter dev ci optimized release,$(PROFILE)),)
-$(error PROFILE must be dev, ci, optimized or release, not "$(PROFILE)")
+ifeq ($(filter dev ci optimized release dist,$(PROFILE)),)
+$(error PROFILE must be dev, ci, optimized, release or dist, not "$(PROFILE)")
 endif
 DEBUG_BUILD = $(filter dev ci,$(PROFILE))
 previous conformance commands differential interoperability jepsen game-day simulate scenarios fuzz drill: PROFILE := ci
@@ -16,7 +16,8 @@ test-%: PROFILE := ci
 drill-%: PROFILE := ci
 bench instructions: PROFILE := release
 bench-%: PROFILE := release
-install dist: override PROFILE := release
+install: override PROFILE := release
+dist: override PROFILE := dist
 # Unlike other builds, these also mark uncommitted changes in `barque --version`.
 install dist: export BARQUE_COMMIT ?= $(shell [ ! -e .git ] || git describe --always --abbrev=12 --dirty --exclude '*')
 OUT     = $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
@@ -126,7 +127,7 @@ WORKSPACE = $(PACKAGE_FLAGS) --profile $(PROFILE)
 rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
 
 # From an empty cache, on two cores of a 2 GHz Xeon.
-BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 minutes,45 minutes))
+BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 minutes,$(if $(filter dist,$(PROFILE)),70,45) minutes))
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
 define compile
