@@ -20,7 +20,8 @@ install: override PROFILE := release
 dist: override PROFILE := dist
 # Unlike other builds, these also mark uncommitted changes in `barque --version`.
 install dist: export BARQUE_COMMIT ?= $(shell [ ! -e .git ] || git describe --always --abbrev=12 --dirty --exclude '*')
-OUT     = $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
+CARGO_PROFILE = $(PROFILE:optimized=release)
+OUT     = $(CARGO_TARGET_DIR)/$(CARGO_PROFILE:dev=debug)
 BARQUE  = $(OUT)/barque
 BENCH   = $(OUT)/barque-bench
 SUDO   := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
@@ -121,7 +122,7 @@ endef
 # All members of the workspace choose the features of what they share, so that
 # nothing is compiled twice for the binary and for tests.
 PACKAGE_FLAGS = --locked --workspace $(if $(filter dev,$(PROFILE)),--no-default-features)
-WORKSPACE = $(PACKAGE_FLAGS) --profile $(PROFILE)
+WORKSPACE = $(PACKAGE_FLAGS) --profile $(CARGO_PROFILE)
 
 # Compiles the profile's RocksDB if it is missing. Cargo starts after it, so that their memory does not add up.
 rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
@@ -131,11 +132,11 @@ BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 min
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
 define compile
-@[ $(PROFILE) != optimized ] || [ -e $(OUT) ] || { mkdir -p $(CARGO_TARGET_DIR)/release && ln -sfn release $(OUT); }
 @[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
   'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
 @$(rocksdb)
 cargo build $(WORKSPACE) $(1)
+@[ $(PROFILE) != optimized ] || { mkdir -p $(CARGO_TARGET_DIR)/optimized && find $(OUT) -maxdepth 1 -name 'barque*' -executable -exec ln -sfrt $(CARGO_TARGET_DIR)/optimized {} +; }
 endef
 
 packages:
@@ -210,7 +211,7 @@ define nextest
 $(prepare_nextest)
 RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
   BARQUE_DOCKERD=$(HOSTS_DOCKERD) BARQUE_CASES=$(CASES) $(2) \
-  sh tests/tools/not-run.sh cargo nextest run $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) $(1)
+  sh tests/tools/not-run.sh cargo nextest run $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) $(1)
 @sort -k2,2nr $(TIMES)/$@.tsv | awk -v file=$(TIMES)/$@.tsv 'NR == 1 { print "\nwall s\tCPU s\ttest" } NR <= 10; { cpu += $$2 } \
   END { printf "%d tests took %.1f CPU-minutes; all are in %s\n", NR, cpu / 60, file }'
 endef
@@ -274,7 +275,7 @@ endif
 	$(prepare_nextest)
 	RUSTC_WRAPPER=$(TEST_WRAPPER) RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env BARQUE_TEST_TIMES=$(TIMES)/$@.tsv sh tests/tools/not-run.sh \
 	  python3 -B tests/tools/released_tests.py $(PREVIOUS) $(or $(BARQUE_BIN),$(BARQUE)) $(if $(QUICK),$(QUICK_RELEASED_TESTS)) $(ARGS) -- \
-	  $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) --manifest-path $(PREVIOUS)/source/Cargo.toml --test it
+	  $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) --manifest-path $(PREVIOUS)/source/Cargo.toml --test it
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd
@@ -282,7 +283,7 @@ test-docker-current: ## Run the node, network, fencing and agent tests on Debian
 	sh tests/tools/docker-current.sh $(DOCKER_CURRENT)
 	$(MAKE) test PROFILE=$(PROFILE) ARGS="-E 'package(barque-tests) & (test(/^node::/) | test(/^network::/))'"
 	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --disable ingress --base-port 25443 --run \
-	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline $(PACKAGE_FLAGS) --cargo-profile $(PROFILE) --lib real_docker_tests::'
+	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) --lib real_docker_tests::'
 
 test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
 	@$(call need,$(CEPH_PACKAGES) e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 tcpdump xz-utils)
