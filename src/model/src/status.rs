@@ -504,7 +504,8 @@ impl StatusError {
         if let Some(token) = &self.continue_token {
             status["metadata"]["continue"] = json!(token);
         }
-        if !details.is_empty() {
+        // Kubernetes' 403 always has details, even if they are empty.
+        if !details.is_empty() || self.reason == Reason::Forbidden {
             status["details"] = Value::Object(details);
         }
         status

@@ -1,5 +1,7 @@
 //! Rows of `apiregistration.k8s.io`.
 
+use serde_json::json;
+
 use super::defaults::{fill, spec, sub};
 use super::prepare;
 use super::row::{Group, path_segment};
@@ -20,7 +22,7 @@ pub(super) fn rows() -> Vec<Resource> {
                 fill(target, "port", DEFAULT_PORT);
             }
         },
-        prepare_create: prepare::empty_status,
+        prepare_create: initial_status,
         status_keeps: ALL_METADATA,
         validate: apiregistration::validate,
         validate_status_update: apiregistration::validate_status,
@@ -33,4 +35,16 @@ pub(super) fn rows() -> Vec<Resource> {
             .with_status()
             .in_category("api-extensions"),
     ]
+}
+
+/// An APIService without a Service is available from its creation.
+fn initial_status(service: &mut Object) {
+    prepare::empty_status(service);
+    if service.get(&["spec", "service"]).is_none() {
+        let available = json!({
+            "type": "Available", "status": "True", "reason": "Local", "message": "Local APIServices are always available",
+            "lastTransitionTime": service.text(&["metadata", "creationTimestamp"]),
+        });
+        service.set(&["status", "conditions"], json!([available]));
+    }
 }

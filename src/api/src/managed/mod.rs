@@ -65,6 +65,10 @@ pub struct Write<'a> {
 impl Write<'_> {
     /// Takes out of a set what this door cannot change.
     fn strip(&self, fields: &mut Map<String, Value>) {
+        // No update changes the spec of this kind, so it has no manager.
+        if self.typedef.is_some_and(|def| def.name == "io.k8s.api.certificates.v1.CertificateSigningRequest") {
+            fields.remove("f:spec");
+        }
         match self.subresource {
             "" if self.has_status => {
                 fields.remove("f:status");

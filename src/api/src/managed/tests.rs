@@ -681,3 +681,20 @@ fn policies_may_not_replace_what_they_do_not_know() {
         Err("failed to convert patch object to typed object: .spec.nope: field not declared in schema".to_owned())
     );
 }
+
+#[test]
+fn the_spec_of_a_certificate_request_has_no_manager() {
+    let typedef = crate::schema::builtin().kind("certificates.k8s.io", "v1", "CertificateSigningRequest");
+    let write = Write {
+        manager: "m",
+        subresource: "",
+        typedef,
+        has_status: true,
+        status_keeps: &[],
+        now: Timestamp::UNIX_EPOCH,
+    };
+    let mut request = object(json!({"metadata": {"labels": {"a": "b"}}, "spec": {"signerName": "a.b/c"}}));
+    update(None, &mut request, &write);
+    let fields = &request.0["metadata"]["managedFields"][0]["fieldsV1"];
+    assert!(fields["f:metadata"].is_object() && fields["f:spec"].is_null(), "{fields}");
+}

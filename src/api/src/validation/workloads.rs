@@ -166,6 +166,8 @@ pub(crate) fn validate_revision(revision: &Object) -> Vec<FieldError> {
     let mut report = Report::default();
     if revision.given("data").is_none() {
         report.required(&Path::root("data"), "data is mandatory");
+    } else if !revision.at("data").is_object() {
+        report.required(&Path::root("data"), "data must be a valid JSON object");
     }
     report.non_negative(&Path::root("revision"), revision.int("revision"));
     report.errors

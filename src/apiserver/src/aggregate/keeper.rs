@@ -184,7 +184,7 @@ impl Keeper {
 }
 
 fn context(term: Option<Term>) -> RequestContext {
-    RequestContext::internal("kube-aggregator", term)
+    RequestContext { field_manager: Arc::from("kube-apiserver"), ..RequestContext::internal("kube-aggregator", term) }
 }
 
 /// Somebody else was faster: the next pass sees what they did.
@@ -303,5 +303,14 @@ mod tests {
         assert_eq!(map["data"]["requestheader-allowed-names"], "[\"front\"]");
         let answer = cluster.get("/apis/ext.example.com/v1/things").await;
         assert_eq!((answer.code.as_u16(), &answer.bytes[..]), (503, &b"service unavailable\n"[..]));
+    }
+
+    #[tokio::test]
+    async fn a_local_service_is_created_available_by_kube_apiserver() {
+        let cluster = Cluster::start().await;
+        keeper(&cluster).register(None, &cluster.pipeline.store().view().snapshot()).await.expect("registered");
+        let service = cluster.find(STORAGE, "", "v1.apps").expect("exists");
+        assert_eq!(service["metadata"]["managedFields"][0]["manager"], "kube-apiserver");
+        assert_eq!(with_condition(&parse(service), &Availability::local(), Timestamp::UNIX_EPOCH), None);
     }
 }

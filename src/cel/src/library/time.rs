@@ -112,6 +112,10 @@ fn days_in_month(year: i64, month: i64) -> i64 {
 /// RFC 3339, as Go's `time.Parse(time.RFC3339, ..)` reads it.
 pub(crate) fn parse_timestamp(text: &str) -> Option<Timestamp> {
     let bytes = text.as_bytes();
+    // The hour may have one digit.
+    if let Some([b'T', b'0'..=b'9', b':']) = bytes.get(10..13) {
+        return parse_timestamp(&format!("{}0{}", &text[..11], &text[11..]));
+    }
     let shaped = bytes.len() >= 20
         && bytes[4] == b'-'
         && bytes[7] == b'-'
@@ -131,7 +135,7 @@ pub(crate) fn parse_timestamp(text: &str) -> Option<Timestamp> {
     }
     let rest = &text[19..];
     let mut nanos = 0;
-    let zone = match rest.strip_prefix('.') {
+    let zone = match rest.strip_prefix(['.', ',']) {
         Some(fraction) => {
             let digits = fraction.len() - fraction.trim_start_matches(|c: char| c.is_ascii_digit()).len();
             if digits == 0 {

@@ -213,6 +213,7 @@ fn times() {
     gives(&[
         ("string(timestamp('2026-01-02T03:04:05.5Z') + duration('1h'))", json!("2026-01-02T04:04:05.5Z")),
         ("string(timestamp('2011-08-18T19:03:37.01+01:00') + duration('1m'))", json!("2011-08-18T19:04:37.01+01:00")),
+        ("string(timestamp('2026-01-02T3:04:05,5Z'))", json!("2026-01-02T03:04:05.5Z")),
         ("timestamp('2011-08-18T19:03:37+01:00').getHours()", json!(18)),
         ("optional.ofNonZeroValue(timestamp('0001-01-01T00:00:00Z'))", json!("none")),
         ("string(duration('1h30m') - duration('500ms'))", json!("5399.5s")),

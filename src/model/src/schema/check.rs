@@ -142,7 +142,9 @@ impl Walk {
         match ty {
             Type::Any => {}
             Type::Free => {
-                if !value.is_object() && !value.is_null() {
+                // Validation refuses these two with 422, as upstream does.
+                let is_validated = matches!(trail.field, "data" | "parameters");
+                if !is_validated && !value.is_object() && !value.is_null() {
                     self.mismatch(value, trail, "object");
                 }
             }

@@ -302,6 +302,7 @@ mod tests {
             "deployments.apps \"x\" is forbidden: User \"jane\" cannot get resource \"deployments/scale\" in API group \"apps\" at the cluster scope"
         );
         let path = Attributes { verb: "get".to_owned(), path: "/metrics".to_owned(), ..Attributes::default() };
+        assert_eq!(forbidden(&known, &path, "").to_value()["details"], serde_json::json!({}));
         assert_eq!(forbidden(&known, &path, "").message, "forbidden: User \"jane\" cannot get path \"/metrics\"");
     }
 }

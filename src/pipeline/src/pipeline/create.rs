@@ -167,6 +167,8 @@ impl Pipeline {
         }
         errors.dedup();
         if !errors.is_empty() {
+            // Kubernetes refuses an escalation before it validates.
+            self.check_escalation(&request, &object)?;
             crate::admission::advice::on_default_limit(&request, &object, &mut errors);
             return Err(target.invalid(object.name(), &errors));
         }

@@ -252,6 +252,10 @@ fn decide(storage: &str, old: &Object, options: &DeleteOptions, now: Timestamp) 
     }
     let end = now.checked_add(SignedDuration::from_secs(grace)).unwrap_or(now);
     new.set(&["metadata", "deletionTimestamp"], json!(format_time(end)));
+    if storage == crd::STORAGE {
+        // As upstream, a definition gets neither a grace period nor a new generation.
+        return Deletion::Mark(new);
+    }
     if !held_in_spec {
         new.set(&["metadata", "deletionGracePeriodSeconds"], json!(grace));
     }
@@ -471,5 +475,14 @@ mod tests {
         assert_eq!(decide("namespaces", &held, &DeleteOptions::default(), now()), Deletion::Pending);
         let foreground = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::default() };
         assert_eq!(decide("namespaces", &held, &foreground, now()), Deletion::Pending);
+    }
+
+    #[test]
+    fn a_deleted_definition_keeps_its_generation() {
+        let definition = object(json!({"metadata": {"generation": 1}}));
+        let held = marked(decide(crd::STORAGE, &definition, &DeleteOptions::default(), now()));
+        assert!(held.is_terminating());
+        assert_eq!((held.generation(), held.integer(&["metadata", "deletionGracePeriodSeconds"])), (1, None));
+        assert_eq!(decide(crd::STORAGE, &held, &DeleteOptions::default(), now()), Deletion::Pending);
     }
 }

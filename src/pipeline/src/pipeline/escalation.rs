@@ -18,7 +18,8 @@ pub type Ask<'a> = &'a dyn Fn(&User, &Attributes, &Snapshot) -> Decision;
 /// Refuses a write that would give away more than its author has.
 ///
 /// # Errors
-/// 403 in upstream's words; 404 when a binding names a role that is missing.
+/// 403 in upstream's words; 404 when a binding names a role that is missing,
+/// and 400 when it names one that cannot exist.
 pub fn check(
     rbac: &RbacAuthorizer,
     ask: Ask<'_>,
@@ -52,21 +53,28 @@ pub fn check(
         let plural = match role.kind.as_str() {
             "ClusterRole" => "clusterroles",
             "Role" => "roles",
-            // Of no known kind: validation has said so.
+            // Of no known kind: validation refuses it.
             _ => return Ok(()),
         };
         if allowed("bind", plural, &role.name) {
             return Ok(());
+        }
+        if plural == "roles" && target.namespace.is_empty() {
+            return Err(StatusError::bad_request("Namespace parameter required."));
+        }
+        if role.name.is_empty() {
+            return Err(StatusError::bad_request("Name parameter required."));
         }
         // The role may be part of the same atomic apply.
         let (roles, namespace) = if plural == "roles" { (ROLES, &*target.namespace) } else { (CLUSTER_ROLES, "") };
         if let Some(record) = snapshot.find(&uncommitted(roles), namespace, &role.name) {
             return confirm(rbac, user, &target, &Rule::of_role(record.object()), snapshot);
         }
-        let rules = rbac
-            .index(snapshot)
-            .role(&role, &target.namespace)
-            .map_err(|_| StatusError::not_found(&target.resource.group, plural, &role.name))?;
+        let rules = rbac.index(snapshot).role(&role, &target.namespace).map_err(|_| StatusError {
+            // As upstream, the details name the resource of the request.
+            kind: target.resource.plural.to_string(),
+            ..StatusError::not_found(&target.resource.group, plural, &role.name)
+        })?;
         return confirm(rbac, user, &target, &rules, snapshot);
     }
     // Upstream asks with the name in the path, which a POST does not have.

@@ -1,5 +1,5 @@
 //! Requests for certificates say who made them: the server writes that in,
-//! whatever the body says.
+//! whatever the body says. It also keeps a signer from rewriting their approval.
 //!
 //! Source: `pkg/registry/certificates/certificates/strategy.go`.
 
@@ -31,6 +31,23 @@ pub(super) fn sign(context: &RequestContext, storage: &str, object: &mut Object)
     put("extra", json!(user.extra), user.extra.is_empty());
 }
 
+/// Restores the stored `Approved` and `Denied` conditions in a write to `status`.
+/// Validation refuses a write that adds or removes one.
+pub(super) fn keep_approval(storage: &str, new: &mut Object, old: &Object) {
+    if storage != REQUESTS {
+        return;
+    }
+    let Some(Value::Array(before)) = old.get(&["status", "conditions"]) else { return };
+    let Some(Value::Array(after)) = new.0.get_mut("status").and_then(|status| status.get_mut("conditions")) else {
+        return;
+    };
+    for stored in before.iter().filter(|condition| matches!(condition["type"].as_str(), Some("Approved" | "Denied"))) {
+        if let Some(given) = after.iter_mut().find(|given| given["type"] == stored["type"]) {
+            given.clone_from(stored);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -48,5 +65,16 @@ mod tests {
         assert_eq!(object.text(&["spec", "username"]), "b");
         sign(&context, REQUESTS, &mut object);
         assert_eq!(object.0["spec"], json!({"username": "a", "groups": ["g"], "request": "x"}));
+    }
+
+    #[test]
+    fn a_signer_cannot_rewrite_the_approval() {
+        let request = |approved: &str, failed: &str| {
+            let conditions = json!([{"type": "Failed", "reason": failed}, {"type": "Approved", "reason": approved}]);
+            Object::from_value(json!({"status": {"conditions": conditions}})).expect("an object")
+        };
+        let mut new = request("new", "new");
+        keep_approval(REQUESTS, &mut new, &request("old", "old"));
+        assert_eq!(new, request("old", "new"));
     }
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::execute::{Plan, Planned};
 use super::{
     AdmissionRequest, Door, Notes, Operation, Pipeline, RequestContext, Target, Written, cron_jobs, delete, devices,
-    meta, model, services, shown, stored,
+    meta, model, requester, services, shown, stored,
 };
 
 /// Storage names of kinds that a PUT creates when they are missing.
@@ -263,6 +263,8 @@ impl Pipeline {
         });
         errors.dedup();
         if !errors.is_empty() {
+            // Kubernetes refuses an escalation before it validates.
+            self.check_escalation(&request, &new)?;
             return Err(target.invalid(&target.name, &errors));
         }
         let mut plan = Plan::default();
@@ -321,7 +323,11 @@ fn prepared(row: &Resource, door: Door, new: Object, old: &Object, now: Timestam
                 cron_jobs::note_edit(&mut new, old, now);
             }
         }
-        Door::Status | Door::Part(_) => (row.strategy.prepare_status)(&mut new, old, now),
+        Door::Status => {
+            requester::keep_approval(&row.storage, &mut new, old);
+            (row.strategy.prepare_status)(&mut new, old, now);
+        }
+        Door::Part(_) => (row.strategy.prepare_status)(&mut new, old, now),
     }
     meta::keep_system_fields(&mut new, old);
     new

@@ -256,7 +256,12 @@ async fn nobody_grants_what_they_do_not_have() {
     );
     post(&cluster, "jane", &bindings, binding("x", "small", "eve")).await.expect(201);
     post(&cluster, "jane", &bindings, binding("y", "cluster-admin", "eve")).await.expect(403);
-    post(&cluster, "jane", &bindings, binding("z", "none", "eve")).await.expect(404);
+    let missing = post(&cluster, "jane", &bindings, binding("z", "none", "eve")).await.expect(404);
+    assert_eq!(missing["details"]["kind"], "rolebindings");
+    // An escalation is refused before what is invalid.
+    post(&cluster, "jane", &bindings, binding("a%b", "cluster-admin", "eve")).await.expect(403);
+    post(&cluster, "jane", &bindings, binding("a%b", "small", "eve")).await.expect(422);
+    post(&cluster, "jane", &bindings, binding("z", "", "eve")).await.expect(400);
     let mut gathers = cluster_role("agg", json!([]));
     gathers["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": {"a": "b"}}]});
     let told = post(&cluster, "jane", &roles, gathers).await.message();

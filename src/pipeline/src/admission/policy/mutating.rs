@@ -242,6 +242,10 @@ impl Admission for MutatingPolicies {
             .into_iter()
             .map(|message| Cause { reason: String::new(), message, field: String::new() })
             .collect();
+        // Kubernetes sends this reason with code 403.
+        let mut status = error.to_value();
+        status["reason"] = Json::from("Invalid");
+        error.made_elsewhere = Some(Box::new(status));
         Err(error)
     }
 }

@@ -321,6 +321,7 @@ async fn mutations_apply_configurations_and_patches() {
     .await;
     let error = refused(cluster.create("configmaps", config_map("a")).await);
     assert_eq!(error.code(), 403);
+    assert_eq!(error.to_value()["reason"], "Invalid");
     assert!(
         error.message.starts_with("policy 'wrong' with binding 'wrong-binding' denied request: "),
         "{}",

@@ -353,7 +353,8 @@ impl ServiceAccountTokens {
         }
         let field = |field: &str| request.text(&["spec", "boundObjectRef", field]);
         let (version, kind, name) = (field("apiVersion"), field("kind"), field("name"));
-        let (group, version) = version.split_once('/').unwrap_or(("", version));
+        // As upstream, a malformed version counts as the core group's.
+        let (group, version) = version.split_once('/').filter(|(_, rest)| !rest.contains('/')).unwrap_or(("", version));
         let find = |resource: &str, namespace: &str| {
             if name.is_empty() {
                 return Err(StatusError::bad_request("Name parameter required."));

@@ -378,3 +378,16 @@ async fn ambiguous_networks_stay_and_do_not_come() {
     let error = cluster.merge(POLICIES, "a", Door::Main, other).await.expect_err("another one");
     assert_eq!(error.reason, Reason::Invalid);
 }
+
+#[tokio::test]
+async fn raw_data_that_is_no_object_is_invalid() {
+    let cluster = Cluster::start().await;
+    let revision = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": {"name": "a"}, "data": 1});
+    let class = json!({"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": "a"},
+        "spec": {"config": [{"opaque": {"driver": "a.b", "parameters": [1]}}]}});
+    for (storage, object) in [("controllerrevisions.apps", revision), ("deviceclasses.resource.k8s.io", class)] {
+        let error = cluster.create(storage, object).await.expect_err("refused");
+        assert_eq!(error.code(), 422, "{error}");
+        assert!(error.message.ends_with("must be a valid JSON object"), "{error}");
+    }
+}

@@ -184,6 +184,7 @@ async fn requests_are_checked_as_upstream_checks_them() {
         (json!({"expirationSeconds": 599}), 422, "may not specify a duration less than 10 minutes"),
         (json!({"expirationSeconds": (1_i64 << 32) + 1}), 422, "may not specify a duration larger than 2^32 seconds"),
         (reference("Pod", "none", ""), 404, "pods \"none\" not found"),
+        (json!({"boundObjectRef": {"apiVersion": "a/b/c", "kind": "Pod", "name": "none"}}), 404, "not found"),
         (reference("Pod", "", ""), 400, "Name parameter required."),
         (reference("Pod", "web", "x"), 409, "does not match the UID in record"),
         (reference("Service", "web", ""), 400, "cannot bind token to object of type /v1, Kind=Service"),
