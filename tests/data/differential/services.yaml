@@ -1,34 +1,48 @@
 # Known differences of the topic `services`; all.yaml tells the form.
 
-- match: '\| Barque: ("<absent>"|\[\]) \| Kubernetes: null$'
-  why: Go writes null for some times and lists that are not set. Barque leaves them out, which every client reads as the same.
 - match: '^events: seen \{series.*/f:lastObservedTime \| Barque: "<absent>"|^endpoints: slice \{ports:\[\]\} \| .*/f:ports \| Barque: "<absent>"'
+  kind: open
   why: Upstream gives a writer what it has not set, where Go always writes something.
 
 # Allocation.
 - match: 'Barque: \[422, .*provided port is .* \| Kubernetes: \[500, .*failed to allocate requested HealthCheck NodePort'
+  kind: upstream-500
   why: A port for health checks that cannot be had is the client's fault. Upstream says 500.
 - match: '/causes \| Barque: \[.*is not in the valid range.* \| Kubernetes: \[.*the provided network does not match the current range'
+  kind: wording
   why: Barque tells the range, as upstream does in a dry run.
 - match: '^new: .*nodePort:(70000\}|40010\},\{name:b,port:54,nodePort:40010).* \| /body/details/causes'
-  why: &order Barque validates a Service before it allocates for it. Upstream begins to allocate, and tells only of what fails first.
+  kind: wording
+  why: Barque validates a Service before it allocates for it. Upstream begins to allocate, and tells only of what fails first.
 - match: '^changed: .*/causes \| Barque: \[.*may not change once set'
-  why: *order
+  kind: wording
+  why: Barque validates a Service before it allocates for it. Upstream begins to allocate, and tells only of what fails first.
 - match: '^new: .*port:54,protocol:UDP,nodePort:40010.* \| /status \| Barque: \[201'
-  why: &alike Node ports follow the same rules in a new Service and in a changed one. Upstream shares one among the protocols of a port only at first, and among different ports only later.
+  kind: promise
+  why: Compatibility (accepted requests stay accepted). A new Service may share a node port among different ports. Upstream allows that only in an update.
 - match: '^changed: .*\{name:c,port:80,protocol:UDP\}.* \| /body/spec/ports/1/nodePort \| Barque: 40010 '
-  why: *alike
+  kind: promise
+  why: Compatibility (the same input does the same). The protocols of a port share its node port in an update too. Upstream does that only in a new Service.
 
 # Other kinds.
 - match: '^secrets: new .*docker.*/causes \| Barque: \["[^ ]*: Invalid value: \\"<secret contents redacted>'
+  kind: wording
   why: What is wrong with JSON is told in the words of another parser.
 - match: '^secrets: fixed \{binaryData:\{\}\} \| /status \| Barque: \[200'
-  why: An empty map in place of none is no change.
+  kind: promise
+  why: Compatibility (accepted requests stay accepted). An empty map in place of none is no change.
 - match: '^events: old \{eventTime.*/causes \| Barque: \["reportingComponent'
+  kind: wording
   why: In a change, Barque calls the reporter by its stored name.
 - match: '^endpoints: slice \{addressType:IPv6\} \| /body/details/causes \| Barque: \["[^"]*: Invalid value: \\"192.0.2.1'
+  kind: wording
   why: Barque also looks at the addresses that have not changed.
-- match: '^amounts: new .*(\| /body/spec/hard/.* \| Barque: "(1|1e3|9223372036854775807)" |\{cpu:Mi\}.* \| /status \| Barque: \[400)'
-  why: Quantities are kept in canonical form and capped at 2^63 - 1, and a suffix alone is none.
+- match: '^amounts: new .*\| /body/spec/hard/.* \| Barque: "(1|1e3|9223372036854775807)" '
+  kind: promise
+  why: Compatibility (the same input does the same). Quantities are stored in canonical form, and capped at 2^63 - 1.
+- match: '^amounts: new .*\{cpu:Mi\}.* \| /status \| Barque: \[400'
+  kind: open
+  why: A suffix alone is no quantity. Upstream reads it as 0.
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
+  kind: open
   why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.
