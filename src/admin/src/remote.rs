@@ -310,7 +310,12 @@ impl Remote {
     /// # Errors
     /// As [`Remote::send`].
     pub async fn download(&self, path: &str) -> Result<Response, RemoteError> {
-        self.send_within(Options::LONG, Method::GET, path, None).await
+        Ok(self.stream_path(path).await?)
+    }
+
+    /// As [`Remote::download`], with an error that keeps the `Status`.
+    pub async fn stream_path(&self, path: &str) -> Result<Response, CallError> {
+        self.execute(Request::new(Method::GET, path, None), Options::LONG, futures::future::ok).await
     }
 
     /// Posts a request whose response is streamed for as long as the work takes.

@@ -3,6 +3,8 @@
 
 use serde_json::{Value, json};
 
+use crate::StatusError;
+
 /// The route that applies several objects in one transaction.
 pub const APPLY_PATH: &str = "/barque/v1/apply";
 /// The annotation for [`runs_first`].
@@ -40,6 +42,30 @@ pub struct RevisionDetails {
     pub is_unwatched: bool,
     /// Of a healthy revision.
     pub warnings: Vec<String>,
+}
+
+/// The `reason` of an error's cause if a request has an object twice. Its `field` is the position of the first.
+pub const CAUSE_DUPLICATE: &str = "DuplicateObject";
+
+/// What the message about a rejected object says, for programs. Masters up to 0.4.0 send only the message.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RejectionDetails {
+    /// Such as `configmap/a`.
+    pub name: String,
+    /// The position of the same object earlier in the request, such as `items[2]`.
+    pub duplicate_of: Option<String>,
+    /// Another field manager owns some of its fields.
+    pub is_field_conflict: bool,
+}
+
+impl RejectionDetails {
+    /// For the object of this name.
+    pub fn new(name: String, error: &StatusError) -> Self {
+        let duplicate_of = error.causes.iter().find(|it| it.reason == CAUSE_DUPLICATE).map(|it| it.field.clone());
+        Self { name, duplicate_of, is_field_conflict: error.has_cause("FieldManagerConflict") }
+    }
 }
 
 /// The objects of a document: the items of a `List`, at any depth, or else the

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use barque_api::legacy::kubernetes::SELECTOR_MISMATCH;
+
 use crate::profile::Plugin;
 
 /// Why one node is not suitable for one Pod.
@@ -105,7 +107,7 @@ impl Rejection {
         match self {
             Self::Unschedulable => "node(s) were unschedulable".into(),
             Self::Taint(..) => "node(s) had untolerated taint(s)".into(),
-            Self::NodeAffinity => "node(s) didn't match Pod's node affinity/selector".into(),
+            Self::NodeAffinity => SELECTOR_MISMATCH.into(),
             Self::EnforcedAffinity => "node(s) didn't match scheduler-enforced node affinity".into(),
             Self::NotNamed => "node(s) didn't satisfy plugin(s) [NodeAffinity]".into(),
             Self::Feature(text) if self.is_about_reach() => (*text).into(),

@@ -29,6 +29,9 @@ pub async fn failures(client: &Client) {
         (7, "not an object"),
     ];
     rejected(apply(client, "failures", &objects).await, 422, &expected);
+    let status = apply(client, "failures", &objects).await.expect(422).json();
+    let details = json!({"name": "configmap/good", "duplicateOf": "items[1]", "isFieldConflict": false});
+    assert_eq!(status["details"]["causes"][1]["details"], details);
     assert_eq!(results(apply(client, "failures&dryRun=All", &objects[..2]).await), "created created");
     apply(client, "failures&dryrun=All", &objects[..2]).await.expect_reason(400, "BadRequest");
     assert_eq!(find(client, "failures").await, None);

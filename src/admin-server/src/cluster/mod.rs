@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use barque_admin::messages::{ChangedMember, Leader, NewMember};
 use barque_admin::routes::{AddMember, GetCa, PromoteMember, RemoveMember, TransferLeader};
+use barque_api::legacy::commands::FORCE_HINT;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
 use barque_apiserver::{OwnAnswer, Pipeline, Router, User};
@@ -325,7 +326,7 @@ fn membership_error(error: &MembershipError) -> StatusError {
         MembershipError::NotFound(_) => Reason::NotFound,
         MembershipError::OutcomeUnknown => Reason::Timeout,
     };
-    let hint = if let MembershipError::Unsafe(_) = error { " (it can be forced)" } else { "" };
+    let hint = if let MembershipError::Unsafe(_) = error { FORCE_HINT } else { "" };
     StatusError::new(reason, format!("{error}{hint}"))
 }
 

@@ -15,7 +15,9 @@
 //! | the note among a survival report's warnings | `admin`: `NEEDS_REGISTRY` |
 //! | field errors that an existing object may keep | `api`: `validation::ambiguous` |
 //! | the defaults in the annotation `kubernetes.io/limit-ranger` | `pipeline`: `admission::limit_ranger` |
-//! | a failed webhook call; a request above its limit | [`kubernetes`] |
+//! | a failed webhook call; a request above its limit; a selector's mismatch; an immutable field | [`kubernetes`] |
+//! | a membership change that can be forced | [`commands::FORCE_HINT`] |
+//! | input that only a later command sends | [`is_unknown_input`], [`commands::is_unknown_option`] |
 //!
 //! Errors of rustls, the operating system and serde can arrive as text only. `is_tls_refusal`, the finding
 //! `AgentUnreachable` and the reader of the receivers file match their wording.

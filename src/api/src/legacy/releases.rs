@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::manifest::{CAUSE_UNWATCHED, RevisionDetails};
+use crate::manifest::{CAUSE_UNWATCHED, RejectionDetails, RevisionDetails};
 
 const UNWATCHED: &str = "the leader does not watch releases";
 
@@ -24,13 +24,23 @@ pub fn is_unwatched(status: &Value) -> bool {
         || status["message"].as_str().is_some_and(|message| message.starts_with(UNWATCHED))
 }
 
-/// An object that was rejected as a duplicate, and the position of the first, such as `items[2]`.
-pub fn duplicate(message: &str) -> Option<(&str, &str)> {
-    message.split_once(": duplicate of ")
+/// The details in one cause of a rejected apply, or what its text says if it has none.
+pub fn rejection(cause: &Value) -> RejectionDetails {
+    serde_json::from_value(cause["details"].clone()).unwrap_or_else(|_| {
+        let message = cause["message"].as_str().unwrap_or_default();
+        let (name, why) = message.split_once(": ").unwrap_or_default();
+        RejectionDetails {
+            name: name.to_owned(),
+            duplicate_of: why.strip_prefix("duplicate of ").map(str::to_owned),
+            is_field_conflict: why.contains("Apply failed with"),
+        }
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -42,5 +52,18 @@ mod tests {
         let rollback = details("rollback to revision 2; warning: a; warning: b");
         assert_eq!(rollback.returns_to, Some(2));
         assert_eq!(rollback.warnings, ["a", "b"]);
+    }
+
+    #[test]
+    fn the_text_of_a_rejection_counts_only_without_details() {
+        for (message, first, is_conflict) in [
+            ("pod/a: duplicate of items[1]", Some("items[1]"), false),
+            ("pod/a: Apply failed with 1 conflict", None, true),
+        ] {
+            let details = json!({"name": "pod/a", "duplicateOf": first, "isFieldConflict": is_conflict});
+            assert_eq!(json!(rejection(&json!({"message": message}))), details);
+            assert_eq!(json!(rejection(&json!({"message": "reworded", "details": details}))), details);
+            assert_eq!(rejection(&json!({"message": message, "details": {}})), RejectionDetails::default());
+        }
     }
 }

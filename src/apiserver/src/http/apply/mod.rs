@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::budget::{Budget, no_memory};
-use barque_api::manifest::{self, APPLY_PATH, MAX_OBJECTS};
+use barque_api::manifest::{self, APPLY_PATH, MAX_OBJECTS, RejectionDetails};
 use barque_api::schema::{Faults, Limits};
 use barque_api::status::Cause;
 use barque_api::yaml::decode_yaml_documents_within;
@@ -322,17 +322,23 @@ fn append_release(body: &mut Vec<u8>, recorded: &Recorded) {
 /// One `Status` with a cause for each rejected object. It has their reason if they
 /// agree, and otherwise `Invalid`.
 fn rejection(items: &[Item]) -> StatusError {
-    let (mut causes, mut reasons) = (Vec::new(), Vec::new());
+    let (mut causes, mut reasons, mut details) = (Vec::new(), Vec::new(), Vec::new());
     for (index, item) in items.iter().enumerate() {
         let Some(error) = item.error() else { continue };
         let message = format!("{}: {}", item.display(), error.message).chars().take(MAX_MESSAGE_CHARS).collect();
         causes.push(Cause { reason: error.reason.as_str().to_owned(), message, field: format!("items[{index}]") });
         reasons.push(error.reason);
+        details.push(RejectionDetails::new(item.display().chars().take(MAX_MESSAGE_CHARS).collect(), error));
     }
     reasons.dedup();
     let reason = if let [only] = reasons[..] { only } else { Reason::Invalid };
     let first: Vec<&str> = causes.iter().take(SUMMARIZED_ERRORS).map(|cause| cause.message.as_str()).collect();
     let message =
         format!("{} of {} objects rejected, nothing was changed: {}", causes.len(), items.len(), first.join("; "));
-    StatusError { causes, ..StatusError::new(reason, message) }
+    let mut status = StatusError { causes, ..StatusError::new(reason, message) }.to_value();
+    // `Cause` has only the fields that Kubernetes defines.
+    for (index, details) in details.iter().enumerate() {
+        status["details"]["causes"][index]["details"] = json!(details);
+    }
+    StatusError::of_status(status)
 }

@@ -241,11 +241,10 @@ fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> Ap
             cluster.note(format!("--prune: {message}"));
             continue;
         };
-        if let Some((object, Some(first))) =
-            legacy::releases::duplicate(message).map(|(object, first)| (object, origin(first)))
-        {
-            cluster.note(format!("{file}: {object}: already defined in {first}"));
-        } else if legacy::commands::is_field_conflict(message) {
+        let details = legacy::releases::rejection(cause);
+        if let Some(first) = details.duplicate_of.as_deref().and_then(origin) {
+            cluster.note(format!("{file}: {}: already defined in {first}", details.name));
+        } else if details.is_field_conflict {
             cluster.note(format!("{file}: {message} (--force-conflicts takes over such fields)"));
         } else {
             cluster.note(format!("{file}: {message}"));

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
+use barque_admin::call::CallError;
 use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::legacy;
 use barque_process::errors::chain;
 use barque_process::{errln, outln, stdout};
 use clap::Args;
@@ -76,9 +76,9 @@ fn logs_of(pod: &Value, previous: bool) -> Vec<Log> {
 
 /// Prints the lines after `last`, and moves that on. So a stream that broke can be opened again.
 async fn print(remote: &Remote, log: &Log, query: &str, last: &mut Option<Timestamp>) -> Result<(), RemoteError> {
-    let (mut response, seen) = match remote.download(&format!("{}{query}", log.path)).await {
+    let (mut response, seen) = match remote.stream_path(&format!("{}{query}", log.path)).await {
         // A rollout has deleted the Pod meanwhile.
-        Err(RemoteError::Refused { code: 404, message }) if legacy::commands::is_missing_pod(&message) => return Ok(()),
+        Err(CallError::Refused { code: 404, status, .. }) if status["details"]["kind"] == "pods" => return Ok(()),
         response => (response?, *last),
     };
     let mut show = |line: &[u8]| {

@@ -7,7 +7,7 @@ use barque_admin::call::{CallError, Options};
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::ONE_OFF;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
-use barque_api::legacy;
+use barque_api::legacy::kubernetes::SELECTOR_MISMATCH;
 use barque_api::world::World;
 use barque_process::errln;
 use barque_process::errors::chain;
@@ -93,7 +93,7 @@ fn state(pod: &Value) -> State {
     let conditions = list(pod, "/status/conditions");
     let unscheduled = conditions.iter().find(|it| it["type"] == "PodScheduled" && it["status"] == "False");
     match unscheduled.or_else(|| statuses().find_map(|it| it["state"].get("waiting"))).map(explain) {
-        Some(why) if legacy::commands::is_selector_mismatch(&why) => {
+        Some(why) if why.contains(SELECTOR_MISMATCH) => {
             State::Waiting(format!("{why} (it needs an agent of 0.4.0 or later)"))
         }
         why => State::Waiting(why.unwrap_or_else(|| "no node has reported yet".to_owned())),
@@ -220,6 +220,10 @@ mod tests {
         for (status, expected) in [
             (unscheduled, State::Waiting("in use".into())),
             (of("db", json!({"waiting": {"reason": "WaitingForTwin"}})), State::Waiting("WaitingForTwin".into())),
+            (
+                of("db", json!({"waiting": {"message": "no image selector"}})),
+                State::Waiting("no image selector".into()),
+            ),
             (of("db", json!({"running": {}})), State::Running),
             (of("db", json!({"terminated": {"exitCode": 256}})), State::Exited(255)),
             (

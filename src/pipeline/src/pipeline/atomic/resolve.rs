@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use barque_api::manifest::CAUSE_DUPLICATE;
 use barque_api::resource::{Verb, split_api_version};
-use barque_api::status::qualified;
+use barque_api::status::{Cause, qualified};
 use barque_api::{Reason, Registry, StatusError, names, removed};
 use barque_store::{Key, Snapshot};
 use serde_json::Value;
@@ -47,7 +48,10 @@ pub fn resolve(
         let address = address(document, documents, namespace, registry, snapshot)?;
         let first = *seen.entry(address.key.clone()).or_insert(index);
         if first != index {
-            return Err(StatusError::bad_request(format!("duplicate of items[{first}]")));
+            let field = format!("items[{first}]");
+            let mut error = StatusError::bad_request(format!("duplicate of {field}"));
+            error.causes.push(Cause { reason: CAUSE_DUPLICATE.to_owned(), message: error.message.clone(), field });
+            return Err(error);
         }
         Ok(address)
     };

@@ -78,7 +78,7 @@ impl Client<'_> {
         let (forced, is_job) = (Self { force: true, ..*self }, object["kind"] == "Job");
         match forced.apply(std::slice::from_ref(object), true).await {
             Err(CallError::Refused { code: 422, message, .. })
-                if !is_job || legacy::commands::is_immutable(&message) =>
+                if !is_job || legacy::kubernetes::is_immutable(&message) =>
             {
                 Ok(true)
             }
