@@ -9,6 +9,10 @@ use barque_model::k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::records::Protocol;
 
+// A condition's message is a released format.
+const HELD_BY: &str = " held by ";
+const SINCE: &str = " since revision ";
+
 /// Type of the condition. Only Services whose addresses Barque assigned have it.
 pub const CONDITION: &str = "barque.io/LoadBalancer";
 /// Its reason for a Service that is served at the nodes' own addresses.
@@ -47,8 +51,8 @@ impl Holder {
     /// `None` for a Service without virtual IPs.
     pub fn of(service: &Service) -> Option<Self> {
         let message = &condition(service).filter(|it| it.reason == VIRTUAL_IP)?.message;
-        let (addresses, rest) = message.split_once(" held by ")?;
-        let (node, epoch) = rest.split_once(" since revision ")?;
+        let (addresses, rest) = message.split_once(HELD_BY)?;
+        let (node, epoch) = rest.split_once(SINCE)?;
         let addresses = addresses.split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?;
         Some(Self { addresses, node: node.to_owned(), epoch: epoch.parse().ok()? })
     }
@@ -57,6 +61,6 @@ impl Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses: Vec<String> = self.addresses.iter().map(IpAddr::to_string).collect();
-        write!(f, "{} held by {} since revision {}", addresses.join(","), self.node, self.epoch)
+        write!(f, "{}{HELD_BY}{}{SINCE}{}", addresses.join(","), self.node, self.epoch)
     }
 }

@@ -13,6 +13,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::addresses::NodeAddresses;
 
+// A condition's message is a released format.
+const KEYS_PREFIX: &str = "keys: ";
+
 /// Resource name of the one [`Settings`] record.
 pub const SETTINGS: &str = "network.barque.io/settings";
 /// Resource name of records that each hold a list of [`Peer`]s.
@@ -156,13 +159,13 @@ impl std::fmt::Display for PublicKey {
 /// it, so its form must not change.
 pub fn encryption_message(keys: Option<&[PublicKey; 2]>, detail: &str) -> String {
     match keys {
-        Some([first, second]) => format!("keys: {first} {second}; {detail}"),
-        None => format!("keys: none; {detail}"),
+        Some([first, second]) => format!("{KEYS_PREFIX}{first} {second}; {detail}"),
+        None => format!("{KEYS_PREFIX}none; {detail}"),
     }
 }
 
 fn keys_in(message: &str) -> Option<[PublicKey; 2]> {
-    let (keys, _) = message.strip_prefix("keys: ")?.split_once(';')?;
+    let (keys, _) = message.strip_prefix(KEYS_PREFIX)?.split_once(';')?;
     let (first, second) = keys.split_once(' ')?;
     let key = |text: &str| PublicKey::try_from(text.to_owned()).ok();
     Some([key(first)?, key(second)?])

@@ -8,6 +8,10 @@ use std::net::IpAddr;
 use barque_model::k8s_openapi::api::core::v1::{Node, NodeCondition};
 use ipnet::IpNet;
 
+// A condition's message is a released format.
+const CARRIER: &str = "carrier: ";
+const NO_CARRIER: &str = "; no carrier: ";
+
 /// Type of the condition. Its message is a [`Subnets`].
 const CONDITION: &str = "VirtualIPLinkDown";
 /// Bounds the size of that message.
@@ -33,7 +37,7 @@ impl Subnets {
     pub fn of(node: &Node) -> Option<Self> {
         let conditions = node.status.as_ref()?.conditions.as_ref()?;
         let message = conditions.iter().find(|it| it.type_ == CONDITION)?.message.as_deref()?;
-        let (up, down) = message.strip_prefix("carrier: ")?.split_once("; no carrier: ")?;
+        let (up, down) = message.strip_prefix(CARRIER)?.split_once(NO_CARRIER)?;
         let all = up.split(", ").map(|it| (it, true)).chain(down.split(", ").map(|it| (it, false)));
         Some(Self::new(all.filter_map(|(text, has_carrier)| Some((text.parse::<IpNet>().ok()?, has_carrier)))))
     }
@@ -65,7 +69,7 @@ impl fmt::Display for Subnets {
             let all: Vec<String> = self.0.iter().filter(|it| *it.1 == has_carrier).map(|it| it.0.to_string()).collect();
             if all.is_empty() { "none".to_owned() } else { all.join(", ") }
         };
-        write!(f, "carrier: {}; no carrier: {}", list(true), list(false))
+        write!(f, "{CARRIER}{}{NO_CARRIER}{}", list(true), list(false))
     }
 }
 
