@@ -1,13 +1,19 @@
 //! The requests about the backups of claims that `barque volume` and `barque cluster backup now` share.
 
+use std::time::Duration;
+
 use barque_admin::call::CallError;
 use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{ListVolumeBackups, TakeVolumeBackup};
 use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList};
 use barque_operations::volume::VolumeError;
+use tokio::time::Instant;
 
 use crate::cmd::output::{Output, bytes};
+
+/// How long a wait goes on while the masters fail.
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Either may be empty, for all.
 pub async fn fetch(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackupsList, CallError> {
@@ -24,12 +30,12 @@ pub async fn fetch_if_served(remote: &Remote) -> Result<ClaimBackupsList, CallEr
 
 /// The state of a claim that exists, after a pause. It waits out a change of leader.
 pub async fn poll(remote: &Remote, namespace: &str, claim: &str, pace: &mut Pace) -> Result<ClaimBackups, VolumeError> {
-    let mut attempts = 0..10;
+    let started = Instant::now();
     loop {
         pace.pause().await;
         match fetch(remote, namespace, claim).await {
-            Err(CallError::Http { .. } | CallError::Refused { code: 429 | 500.., .. }) if attempts.next().is_some() => {
-            }
+            Err(CallError::Http { .. } | CallError::Refused { code: 429 | 500.., .. })
+                if started.elapsed() < OUTAGE_TIMEOUT => {}
             list => {
                 let found = list?.items.into_iter().find(|item| item.claim_uid.is_some());
                 return found.ok_or_else(|| VolumeError::NoClaim(format!("{namespace}/{claim}")));
