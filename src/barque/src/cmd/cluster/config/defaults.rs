@@ -31,7 +31,7 @@ pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> 
     // This also finds a master that responds.
     let overview = api::overview(remote, api::LATEST).await?;
     let flags = flagz::read(remote).await?;
-    let defaults = flags.get("defaults").map_or(Ok(1), |number| number.parse::<u8>())?;
+    let defaults = flagz::defaults(&flags)?;
     let items = missing(defaults, &flags);
     let wholes: BTreeMap<_, _> =
         items.iter().map(|it| (it.generation.to_string(), as_a_whole(it.generation))).collect();
@@ -48,10 +48,7 @@ fn is_chosen(row: &Row, flags: &Flags) -> bool {
         Feature::ReplacePods => has("failover.replaceAfterSeconds"),
         Feature::LoadBalancers => has("loadBalancers.pools"),
         Feature::Backups => flags.keys().any(|option| option.starts_with("backup.")),
-        Feature::NamespaceIsolation => ["admission.enable", "admission.disable"]
-            .into_iter()
-            .filter_map(|list| flags.get(list))
-            .any(|plugins| plugins.contains(barque_teams::PLUGIN)),
+        Feature::NamespaceIsolation => flagz::chosen_isolation(flags).is_some(),
         _ => false,
     };
     by_another || row.setting.is_some_and(|(option, _)| has(option))

@@ -14,11 +14,12 @@ use barque_config::generations;
 use barque_process::errln;
 use barque_process::errors::chain;
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::api::{self, Version};
 use super::error::SettingsError;
+use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
 
 /// For one poll. A virtual IP that is gone leaves a connection hanging.
@@ -52,7 +53,42 @@ fn too_new(refusal: &str) -> Option<&'static str> {
     generations::options_after(0).find(|name| legacy::commands::is_unknown_option(refusal, name))
 }
 
+/// What else changes because `new` completes a generation, or leaves it. `before` has a master's options under `old`.
+fn side_effects(mut before: Flags, old: &ClusterSettings, new: &ClusterSettings) -> Vec<String> {
+    let flag = |(option, value): (String, &Value)| (option, value.to_string());
+    let mut after = before.clone();
+    after.retain(|option, _| old.get(option).is_none());
+    after.extend(new.options().into_iter().map(flag));
+    before.extend(old.options().into_iter().map(flag));
+    let mut warnings = Vec::new();
+    for generation in generations::GENERATIONS.iter().filter(|it| !it.as_a_whole.is_empty()) {
+        let number = generation.number;
+        let head = match (flagz::has_generation(&before, number), flagz::has_generation(&after, number)) {
+            (false, true) => format!("this sets the last option of generation {number}, so these apply too"),
+            (true, false) => format!("this unsets an option of generation {number}, so these no longer apply"),
+            _ => continue,
+        };
+        warnings.push(format!("{head}:\n  - {}", generation.as_a_whole.join("\n  - ")));
+    }
+    warnings
+}
+
 impl Rollout {
+    async fn warn_of_side_effects(&self, old: &ClusterSettings, new: &ClusterSettings) -> Result<(), SettingsError> {
+        let mut options = generations::settings_through(generations::LATEST);
+        if options.all(|(option, _)| old.get(option).is_some() == new.get(option).is_some()) {
+            return Ok(());
+        }
+        let remote = Remote::open(&self.connection)?;
+        // Finds a master that responds.
+        api::overview(&remote, api::LATEST).await?;
+        // Changing the settings needs no right to read a master's own options. Without it, only the cluster's count.
+        for warning in side_effects(flagz::read(&remote).await.unwrap_or_default(), old, new) {
+            errln!("warning: {warning}");
+        }
+        Ok(())
+    }
+
     /// Submits settings if they differ from the current ones, and prints the result.
     pub async fn change(&self, current: &Version, settings: ClusterSettings, note: &str) -> Result<(), SettingsError> {
         if settings.without_secrets() == current.settings {
@@ -63,6 +99,7 @@ impl Rollout {
             self.output.print(&json!({"version": current.version, "changed": []}), "nothing to change");
             return Ok(());
         }
+        self.warn_of_side_effects(&current.settings, &settings).await?;
         let accepted = self.submit(current.version, settings, note).await?;
         warn(&accepted);
         self.wait(&accepted).await?;
@@ -204,5 +241,22 @@ mod tests {
         let old = "m2 cannot use these settings: notifications: is unknown, or is set only in a machine's own file";
         assert_eq!(too_new(old), Some("notifications"));
         assert_eq!(too_new("notifications.receivers: unknown field `receivers`"), None);
+    }
+
+    #[test]
+    fn completing_or_leaving_a_generation_warns_of_wildcards() {
+        let warnings = |own: &[&str], old: &ClusterSettings, new: &ClusterSettings| {
+            let flags = own.iter().map(|&option| (option.to_owned(), "true".to_owned())).collect();
+            side_effects(flags, old, new).concat()
+        };
+        let (none, all) = (ClusterSettings::default(), ClusterSettings::for_new_cluster());
+        let mut most = all.clone();
+        most.set("releases.strict", Value::Null);
+        for text in [warnings(&[], &most, &all), warnings(&["releases.strict"], &none, &most)] {
+            assert!(text.contains("last option of generation 5") && text.contains("wildcard"), "{text}");
+        }
+        assert!(warnings(&["releases.strict"], &all, &most).contains("no longer apply"));
+        assert_eq!(warnings(&[], &none, &most), "");
+        assert_eq!(warnings(&["releases.strict"], &most, &all), "");
     }
 }

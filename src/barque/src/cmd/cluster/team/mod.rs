@@ -13,7 +13,6 @@ use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_admin::routes::releases::Apply;
 use barque_admin::routes::{GetSettings, GetSurvival};
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::generations;
 use barque_teams::PLUGIN;
 use barque_teams::advice::PRIORITY_QUOTA;
 use barque_teams::review::NAME;
@@ -196,7 +195,7 @@ async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool
         Ok(_) => {
             // The masters' own files may have the options instead. If that is unknown, the team gets less, and a warning.
             if let Ok(flags) = flagz::read(remote).await
-                && generations::settings_through(5).all(|(option, _)| flags.contains_key(option))
+                && flagz::has_generation(&flags, 5)
             {
                 return Ok(true);
             }

@@ -9,12 +9,11 @@ use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use barque_api::manifest::runs_first;
 use barque_api::validation::Fields as _;
 use barque_api::volume_properties::{SCRATCH_REMEDY, fenced_data};
-use barque_config::generations::{self, Feature};
 use barque_teams::rights::{GROUP, Right, VERB};
-use barque_teams::{INGRESSES, PLUGIN, SERVICES, upgrade};
+use barque_teams::{INGRESSES, SERVICES, upgrade};
 use serde_json::{Value, json};
 
-use crate::cmd::cluster::flagz::Flags;
+use crate::cmd::cluster::flagz::{Flags, has_generation, isolates_namespaces};
 use crate::cmd::release::hooks::{former, inputs};
 
 /// Major and minor.
@@ -198,14 +197,7 @@ pub const CHANGES: &[Change] = &[
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {
-    generations::settings_through(5).any(|(option, _)| !flags.contains_key(option))
-}
-
-fn isolates_namespaces(flags: &Flags) -> bool {
-    let lists = |option: &str| flags.get(option).is_some_and(|plugins| plugins.contains(PLUGIN));
-    let defaults = flags.get("defaults").and_then(|number| number.parse::<u8>().ok());
-    lists("admission.enable")
-        || (defaults >= Some(Feature::NamespaceIsolation.generation()) && !lists("admission.disable"))
+    !has_generation(flags, 5)
 }
 
 /// The path of a workload's Pod template. `None` if its controller is named instead.
