@@ -31,6 +31,7 @@ pub struct Active {
     pub failure: Option<Failure>,
     /// Whether the master started without ever having had the cluster's settings.
     pub is_new: bool,
+    generation: u8,
     running: ClusterSettings,
     loader: Reload,
     /// Also guards the files beside the copy.
@@ -76,6 +77,7 @@ impl Active {
         Self {
             config: config.base.clone(),
             extensions: Extensions::of(&config),
+            generation: config.generation(),
             master: config,
             failure,
             is_new,
@@ -83,6 +85,11 @@ impl Active {
             loader,
             local: Mutex::new(local),
         }
+    }
+
+    /// [`MasterConfig::generation`], computed at the start.
+    pub fn generation(&self) -> u8 {
+        self.generation
     }
 
     /// Turns the failure of a trial into a restart with the last good settings.

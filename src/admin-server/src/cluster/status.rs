@@ -152,7 +152,7 @@ impl ClusterPaths {
         if let Some(depth) = depth {
             self.add_slow_findings(&mut health, &cluster, depth).await;
         }
-        health.mark_advisory(self.settings.master.generation());
+        health.mark_advisory(self.settings.generation());
         cluster.problems = health.findings.iter().filter(|it| !it.advisory).map(|it| it.problem.clone()).collect();
         let wireguard = self.config.wireguard.is_enabled();
         Ok(Status { cluster, storage, broken_links, wireguard, restarting, health: depth.map(|_| health) })
