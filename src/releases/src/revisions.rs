@@ -250,7 +250,8 @@ fn still_progressing(context: &DutyContext, head: &Release) -> Result<Option<Pre
 }
 
 async fn fail(context: &DutyContext, head: &Release, message: String) -> Result<(), StoreError> {
-    settle(context, head, Phase::Failed, message, &RevisionDetails::default()).await
+    let details = head.details(&context.store.view().snapshot())?;
+    settle(context, head, Phase::Failed, message, &details).await
 }
 
 /// Ends a revision's watch, unless a newer revision has done so.
@@ -325,5 +326,40 @@ async fn commit_rollback(
             Err(error) if is_transient(&error) && Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,
             Err(error) => return Some(Err(error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_api::world::World;
+    use barque_runtime::{Client, EventSource, LeaderToken, Write};
+    use barque_store::{MemoryStore, Term};
+
+    use super::*;
+
+    struct NoClient;
+
+    #[async_trait::async_trait]
+    impl Client for NoClient {
+        async fn write(&self, _: Term, _: EventSource, _: Write) -> Result<Arc<Record>, StatusError> {
+            Err(StatusError::internal("a revision is no object"))
+        }
+
+        async fn write_all(&self, _: Term, _: EventSource, _: Vec<Write>) -> Vec<Result<Arc<Record>, StatusError>> {
+            Vec::new()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rollback_that_fails_keeps_its_target() {
+        let (store, token) = (Arc::new(MemoryStore::default()), LeaderToken::new(Term(1), Default::default()));
+        let context = DutyContext { store, client: Arc::new(NoClient), token, world: World::system() };
+        let head = Release { phase: Phase::Progressing, ..Release::default() };
+        let details: RevisionDetails = serde_json::from_value(json!({"returnsTo": 2})).unwrap();
+        assert!(context.commit(Vec::new(), vec![head.put_with(&details)]).await.unwrap());
+        fail(&context, &head, "timed out".to_owned()).await.unwrap();
+        let snapshot = context.store.view().snapshot();
+        assert_eq!(Release::decode(snapshot.get(&head.key()).unwrap()).unwrap().phase, Phase::Failed);
+        assert_eq!(head.details(&snapshot).unwrap().returns_to, Some(2));
     }
 }

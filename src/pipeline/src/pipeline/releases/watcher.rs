@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use barque_api::manifest::CAUSE_UNWATCHED;
-use barque_api::status::Cause;
 use barque_api::{Reason, StatusError};
 use barque_store::tables::{Table, registry};
 use barque_store::{Op, Snapshot, Store, Term};
@@ -66,10 +65,8 @@ impl Pipeline {
         match watched {
             Ok(true) => Ok(()),
             Err(_) if now.leader.is_some() && now.term == before.term => {
-                let cause =
-                    Cause { reason: CAUSE_UNWATCHED.to_owned(), message: UNWATCHED.to_owned(), field: String::new() };
                 let error = StatusError::new(Reason::Conflict, format!("{UNWATCHED}; nothing was changed"));
-                Err(StatusError { causes: vec![cause], ..error })
+                Err(error.with_cause(CAUSE_UNWATCHED, UNWATCHED))
             }
             _ => Err(StatusError::new(Reason::ServiceUnavailable, "a leader is being elected; nothing was changed")),
         }
