@@ -46,7 +46,8 @@ pub fn check(changes: &[Changed]) -> Result<Vec<String>, StatusError> {
         if (is_marked(before) && !is_marked(after)) || (unships && is_compose_service(after)) {
             let why = format!(
                 "{name} has a {what} image, which this version of `barque` would replace with the file's; \
-                 nothing was changed. Upgrade the `barque` command to the masters' version, and apply again"
+                 nothing was changed. Upgrade the `barque` command to the masters' version, and apply again. \
+                 If the command is 0.4.0, just repeat the apply"
             );
             return Err(StatusError::new(Reason::Conflict, why));
         }
