@@ -2,6 +2,7 @@
 //! cases of upstream's conformance tests for preemption, groups, volumes that
 //! wait for their Pod, and `barque schedule`.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use barque_tests::{Client, Cluster, Options, Suite, eventually, process};
@@ -229,8 +230,35 @@ async fn devices(cluster: &Cluster, node: &str) {
 
 /// What `barque schedule` says.
 fn schedule(cluster: &Cluster, arguments: &[&str]) -> String {
+    schedule_as(&cluster.kubeconfig(), arguments)
+}
+
+/// The kubeconfig of a user who may evict Pods, and list what the scheduler reads, but of `apps` only these resources.
+async fn evictor(cluster: &Cluster, name: &str, apps: &[&str]) -> PathBuf {
+    let (client, rbac) = (cluster.client(), "rbac.authorization.k8s.io");
+    let groups = ["", "policy", "resource.k8s.io", "scheduling.k8s.io", "storage.k8s.io"];
+    let role = json!({"metadata": {"name": name}, "rules": [
+        {"apiGroups": groups, "resources": ["*"], "verbs": ["list"]},
+        {"apiGroups": ["apps"], "resources": apps, "verbs": ["list"]},
+        {"apiGroups": [""], "resources": ["pods/eviction"], "verbs": ["create"]},
+    ]});
+    let binding = json!({
+        "metadata": {"name": name}, "subjects": [{"apiGroup": rbac, "kind": "User", "name": name}],
+        "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": name},
+    });
+    for (resource, object) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+        let _ = client.post(&format!("/apis/{rbac}/v1/{resource}"), &object).await.unwrap().expect(201);
+    }
+    let mut config: Value = serde_yaml::from_slice(&std::fs::read(cluster.kubeconfig()).unwrap()).unwrap();
+    config["users"][0]["user"]["as"] = json!(name);
+    let path = cluster.kubeconfig().with_extension(name);
+    std::fs::write(&path, config.to_string()).unwrap();
+    path
+}
+
+fn schedule_as(kubeconfig: &Path, arguments: &[&str]) -> String {
     let mut command = Command::new(process::barque());
-    command.arg("schedule").args(arguments).arg("--kubeconfig").arg(cluster.kubeconfig());
+    command.arg("schedule").args(arguments).arg("--kubeconfig").arg(kubeconfig);
     let output = command.output().unwrap();
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{arguments:?}: {text}");
@@ -309,6 +337,16 @@ async fn budgeted_moves(cluster: &Cluster, nodes: &[String]) {
     await_budget(&client, &format!("{budgets}/web"), 3).await;
     let evictions = schedule(cluster, &["rebalance", "--evict", "--moves", "1"]);
     assert!(evictions.contains(refused), "{evictions}");
+    for (user, apps, warning) in [
+        ("reads-sets", &["replicasets", "statefulsets"][..], "you may not list Deployments"),
+        ("reads-all", &["*"][..], "you may not create Pods"),
+    ] {
+        let kubeconfig = evictor(cluster, user, apps).await;
+        let dry = schedule_as(&kubeconfig, &["rebalance", "--moves", "1", "--dry-run"]);
+        assert!(dry.contains(warning), "{dry}");
+        let real = schedule_as(&kubeconfig, &["rebalance", "--moves", "1"]);
+        assert!(real.contains(warning) && real.contains(refused), "{real}");
+    }
     assert_eq!(results("1"), ["evicted"]);
     eventually("one of three ordinary Pods runs elsewhere", || async {
         let list = client.get(&format!("/api/v1/namespaces/{namespace}/pods")).await.unwrap().expect(200).json();

@@ -219,7 +219,12 @@ async fn rebalance(
     }
     let proposal = Proposal::new(all, profiles, limits, strategy)?;
     let mut done = Vec::new();
-    for (proposed, surge) in proposal.moves {
+    for (proposed, mut surge) in proposal.moves {
+        let Move { namespace, pod, .. } = &proposed;
+        if matches!(surge, Ok(Some(_))) && moving::is_denied_pods(remote, namespace).await {
+            errln!("warning: you may not create Pods in {namespace}, so --evict applies to {pod}");
+            surge = Ok(None);
+        }
         let result = match surge {
             Err(obstacle) => obstacle.to_string(),
             Ok(_) if dry_run => "would be evicted".to_owned(),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::Object;
-use barque_process::errln;
 use barque_scheduler::moves::{REPLACES, TIMEOUT};
 use barque_scheduler::rebalance::Move;
 use reqwest::Method;
@@ -21,10 +20,6 @@ pub async fn run(remote: &Remote, proposed: &Move, surge: Option<Object>) -> Res
     let Some(surge) = surge else { return evict(remote, proposed).await };
     let pods = format!("/api/v1/namespaces/{}/pods", proposed.namespace);
     let old = format!("{pods}/{}", proposed.pod);
-    if is_denied_pods(remote, &proposed.namespace).await {
-        errln!("warning: you may not create Pods in {}, so --evict applies to {}", proposed.namespace, proposed.pod);
-        return evict(remote, proposed).await;
-    }
     if metadata(remote, &old).await?.is_none() {
         return Ok("already gone");
     }
@@ -57,7 +52,7 @@ async fn evict(remote: &Remote, proposed: &Move) -> Result<&'static str, RemoteE
 }
 
 /// Whether the user is known to lack the right to create Pods. A 403 would not tell: a full quota causes one too.
-async fn is_denied_pods(remote: &Remote, namespace: &str) -> bool {
+pub async fn is_denied_pods(remote: &Remote, namespace: &str) -> bool {
     let review = json!({
         "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
         "spec": {"resourceAttributes": {"verb": "create", "resource": "pods", "namespace": namespace}},
