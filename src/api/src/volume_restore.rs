@@ -217,4 +217,14 @@ mod tests {
         elsewhere.set(&["spec", "local", "path"], json!("/etc"));
         assert!(!is_relocation(&elsewhere, &unplaced));
     }
+
+    #[test]
+    fn a_cause_keeps_its_stored_form() {
+        let mut stored = json!({"id": "1", "phase": "Filling", "repository": "r", "error": "e"});
+        assert_eq!(json!(Restore::deserialize(&stored).unwrap()), stored);
+        for cause in ["NoRoom", "NoBackup", "NoMachine", "Unsaved", "Other"] {
+            stored["cause"] = json!(cause);
+            assert_eq!(json!(Restore::deserialize(&stored).unwrap()), stored);
+        }
+    }
 }

@@ -88,4 +88,16 @@ mod tests {
             assert!(format!("{error:?}").contains("no-backup"), "{error:?}");
         }
     }
+
+    #[tokio::test]
+    async fn released_rehearsals_reach_their_source_or_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let (backup, credentials) = (dir.path().join("no-backup"), Credentials::default());
+        let cluster = RemoteArgs { kubeconfig: Some(dir.path().join("no-cluster")), ..RemoteArgs::default() };
+        for (source, expected) in [(backup.to_str(), "no-backup"), (None, "no-cluster")] {
+            // It calls the other two.
+            let error = Box::pin(rehearse(source, &credentials, &cluster)).await.err();
+            assert!(format!("{error:?}").contains(expected), "{error:?}");
+        }
+    }
 }

@@ -100,13 +100,14 @@ async fn a_failure_backs_off_and_is_shown_while_it_lasts_in_its_term() {
 fn the_record_is_compatible_with_masters_that_know_no_subjects() {
     let (mut snapshot, line) = (Snapshot::default(), "publishing by dns fails for the API");
     let about = |subject: &str| vec![(subject.to_owned(), line.to_owned())];
-    let old = serde_json::json!({"value": (Term(1), [line])});
+    let old = serde_json::json!({"value": [1, [line]]});
     snapshot.stage(&Table::<serde_json::Value>::new(registry::LOOP_FAILURES).put("a", &old));
     assert_eq!(failures(&snapshot, Term(1)), about("publishing by dns fails"));
     snapshot.stage(&FAILURES.put("a", &Failures::new(Term(1), about("dns"))));
     assert_eq!(failures(&snapshot, Term(1)), about("dns"));
     let record = FAILURES.record(&snapshot, "a").unwrap();
     assert_eq!(record.field(&["value"]).unwrap(), old["value"]);
+    assert_eq!(record.field(&["subjects"]).unwrap(), serde_json::json!(["dns"]));
     assert_eq!(record.uid(), "publishfailures.barque-a");
 }
 

@@ -369,4 +369,15 @@ mod tests {
         assert_eq!(count(&[open, (false, Phase::Superseded), armed]), 1);
         assert_eq!(count(&[open, (false, Phase::Progressing)]), 1);
     }
+
+    #[test]
+    fn details_keep_their_stored_form() {
+        let mut stored = serde_json::to_value(Release::default()).unwrap();
+        assert_eq!(Detailed::deserialize(&stored).unwrap().details, None);
+        stored["details"] = json!({
+            "isRemoval": true, "returnsTo": 2, "isPreexisting": true, "isUnwatched": true, "warnings": ["a"],
+        });
+        assert_eq!(serde_json::to_value(Detailed::deserialize(&stored).unwrap()).unwrap(), stored);
+        assert_eq!(Release::deserialize(&stored).unwrap(), Release::default());
+    }
 }
