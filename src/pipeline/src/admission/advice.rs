@@ -15,7 +15,10 @@ const POLICIES: &str = "networkpolicies.networking.k8s.io";
 
 /// A Pod is invalid if it requests more memory than the limit that the LimitRange gave it.
 pub(crate) fn on_default_limit(request: &AdmissionRequest<'_>, pod: &Object, errors: &mut [FieldError]) {
-    if pod.annotation(limit_ranger::ANNOTATION).is_some_and(|set| set.contains("memory limit")) {
+    if pod
+        .annotation(limit_ranger::ANNOTATION)
+        .is_some_and(|set| set.contains(&format!("memory {}", limit_ranger::LIMIT)))
+    {
         let advice = Advice::of(request.snapshot, &request.target.namespace).flags("--default-memory SIZE");
         for error in errors.iter_mut().filter(|error| error.message.contains(&above_limit("memory"))) {
             error.message.push_str(&advice);

@@ -18,6 +18,8 @@ const RANGES: &str = "limitranges";
 const CLAIMS: &str = "persistentvolumeclaims";
 /// Tells which defaults were filled in.
 pub(super) const ANNOTATION: &str = "kubernetes.io/limit-ranger";
+/// In that annotation, after the resources that got a default limit.
+pub(super) const LIMIT: &str = "limit";
 
 /// See the module's documentation.
 pub(super) struct LimitRanger;
@@ -82,7 +84,7 @@ fn of_type<'a>(limits: &'a [Value], kind: &str) -> impl Iterator<Item = &'a Valu
 /// Gives containers the requests and limits that they leave open.
 fn fill_in(limits: &[Value], pod: &mut Object) {
     let mut defaults: [(&str, &str, Map<String, Value>); 2] =
-        [("requests", "request", Map::new()), ("limits", "limit", Map::new())];
+        [("requests", "request", Map::new()), ("limits", LIMIT, Map::new())];
     for limit in of_type(limits, "Container") {
         for (slot, field) in defaults.iter_mut().zip(["defaultRequest", "default"]) {
             slot.2.extend(limit.at(field).as_object().cloned().unwrap_or_default());
