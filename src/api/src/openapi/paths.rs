@@ -37,17 +37,24 @@ const WATCH: &[Parameter] = &[("allowWatchBookmarks", FLAG), ("watch", FLAG)];
 const LOG: &[Parameter] = &[
     ("container", TEXT),
     ("follow", FLAG),
+    ("insecureSkipTLSVerifyBackend", FLAG),
     ("limitBytes", NUMBER),
     ("previous", FLAG),
     ("sinceSeconds", NUMBER),
+    ("stream", TEXT),
     ("tailLines", NUMBER),
     ("timestamps", FLAG),
 ];
 const ATTACH: &[Parameter] = &[("container", TEXT), ("stderr", FLAG), ("stdin", FLAG), ("stdout", FLAG), ("tty", FLAG)];
 const WRITE: &[Parameter] = &[("dryRun", TEXT), ("fieldManager", TEXT), ("fieldValidation", TEXT)];
 const FORCE: &[Parameter] = &[("force", FLAG)];
-const DELETE: &[Parameter] =
-    &[("dryRun", TEXT), ("gracePeriodSeconds", NUMBER), ("orphanDependents", FLAG), ("propagationPolicy", TEXT)];
+const DELETE: &[Parameter] = &[
+    ("dryRun", TEXT),
+    ("gracePeriodSeconds", NUMBER),
+    ("ignoreStoreReadErrorWithClusterBreakingPotential", FLAG),
+    ("orphanDependents", FLAG),
+    ("propagationPolicy", TEXT),
+];
 
 /// The paths of `rows`; puts the definitions they refer to into `roots`.
 pub(super) fn build(rows: &[&Resource], style: Style, roots: &mut BTreeSet<String>) -> Map<String, Value> {
@@ -222,6 +229,11 @@ impl<'a> Subject<'a> {
             Verb::List => (&list_name, &["200"]),
             Verb::Get => (&name, &["200"]),
             Verb::Watch => (WATCH_EVENT, &["200"]),
+        };
+        // Upstream labels every operation of a custom resource with its kind, also those on `scale`.
+        let (group, version, kind) = match self.row.custom() {
+            Some(_) => (&*self.row.group, &*self.row.version, &*self.row.kind),
+            None => self.kind,
         };
         let mut operation = json!({
             "operationId": id,
@@ -398,6 +410,8 @@ fn about(name: &str) -> Option<&'static str> {
     match name {
         "fieldSelector" => Some("Narrows down the list of returned objects by their fields."),
         "labelSelector" => Some("Narrows down the list of returned objects by their labels."),
+        "ignoreStoreReadErrorWithClusterBreakingPotential" | "insecureSkipTLSVerifyBackend" => Some("Has no effect."),
+        "stream" => Some("Not supported: a log has both streams."),
         "watch" => Some("Watch for changes to the described resources instead of listing them."),
         _ => None,
     }

@@ -148,7 +148,9 @@ fn streams_answer_text() {
     let log = &document["paths"]["/api/v1/namespaces/{namespace}/pods/{name}/log"]["get"];
     assert_eq!(log["responses"]["200"]["content"]["text/plain"], json!({"schema": {"type": "string"}}));
     let parameters = &document["paths"]["/api/v1/namespaces/{namespace}/pods/{name}/log"]["parameters"];
-    assert!(parameters.as_array().expect("a list").iter().any(|parameter| parameter["name"] == "tailLines"));
+    for name in ["tailLines", "stream", "insecureSkipTLSVerifyBackend"] {
+        assert!(parameters.as_array().expect("a list").iter().any(|parameter| parameter["name"] == name), "{name}");
+    }
     let node = &document["paths"]["/api/v1/nodes/{name}"]["delete"];
     assert_eq!(node["operationId"], json!("deleteCoreV1Node"));
 }

@@ -84,9 +84,11 @@ fn merge_map(mut original: Object, mut patch: Object, shape: Shape<'_>) -> Resul
     for (key, value) in patch {
         if let Some(rest) = key.strip_prefix(DELETE_FROM) {
             let name = rest.strip_prefix('/').ok_or_else(|| StatusError::bad_request(BAD_DELETE_FROM))?;
-            if let Some(Value::Array(current)) = original.get_mut(name) {
-                let Value::Array(gone) = value else { return Err(StatusError::bad_request(BAD_DELETE_FROM)) };
-                current.retain(|item| !gone.contains(item));
+            // As upstream, null deletes the whole list, and any other value that is no list deletes nothing.
+            match (original.get_mut(name), value) {
+                (Some(Value::Array(current)), Value::Array(gone)) => current.retain(|item| !gone.contains(item)),
+                (Some(Value::Array(_)), Value::Null) => drop(original.remove(name)),
+                _ => {}
             }
             continue;
         }

@@ -242,6 +242,9 @@ fn primitive_lists_merge_and_delete() {
         .expect("applies"),
         json!({"finalizers": ["d", "b", "c"]})
     );
+    for (value, left) in [(Value::Null, json!({})), (json!("a"), json!({"finalizers": ["a", "b", "c"]}))] {
+        assert_eq!(run(json!({"$deleteFromPrimitiveList/finalizers": value})).expect("applies"), left);
+    }
     assert_eq!(run(json!({"$deleteFromPrimitiveList": ["b"]})).unwrap_err().code(), 400);
 }
 

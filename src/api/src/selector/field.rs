@@ -58,7 +58,9 @@ impl FieldSelector {
     /// # Errors
     /// 400 in upstream's words.
     pub fn check(&self, resource: &Resource) -> Result<(), StatusError> {
-        let plain = resource.strategy.field_names.is_empty() && resource.custom().is_none();
+        // Upstream has no selectable fields for an IPAddress, and so accepts both generic ones.
+        let plain =
+            (resource.strategy.field_names.is_empty() || &*resource.kind == "IPAddress") && resource.custom().is_none();
         let generic =
             |field: &str| field == "metadata.name" || (field == "metadata.namespace" && (resource.namespaced || plain));
         for requirement in &self.requirements {

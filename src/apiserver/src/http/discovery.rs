@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use super::Api;
 use super::handle::{Call, no_such_resource};
-use super::negotiate::{GNOSTIC_TYPE, Offer, accepted, accepts_aggregated, accepts_gnostic};
+use super::negotiate::{Accepted, GNOSTIC_TYPE, Offer, accepted, accepts_aggregated, accepts_gnostic};
 use super::path::Discovery;
 use super::present::encode;
 use super::respond::{finished_response, json_response, reparse};
@@ -184,7 +184,7 @@ impl Api {
 
     pub(super) async fn discovery(&self, call: &Call, which: &Discovery) -> Result<Response<Body>, StatusError> {
         if let Discovery::Core | Discovery::Groups = which
-            && let Some(version) = accepts_aggregated(&call.headers)
+            && let Some((format, version)) = accepts_aggregated(&call.headers)
         {
             let core = *which == Discovery::Core;
             let (name, version) = match version {
@@ -200,8 +200,12 @@ impl Api {
                 aggregate::merge_aggregated(&mut document, &extensions);
                 Document::new(&document)
             };
-            let content_type = format!("application/json;g=apidiscovery.k8s.io;v={name};as=APIGroupDiscoveryList");
-            let mut response = self.tagged(call, document, Offer::Any)?;
+            let media = format.content_type();
+            let content_type = format!("{media};g=apidiscovery.k8s.io;v={name};as=APIGroupDiscoveryList");
+            let accepted = Accepted { format, ..accepted(&call.headers, &call.query, Offer::Any)? };
+            let mut response = conditional(call, document, |json| {
+                json_response(StatusCode::OK, &accepted, self.options.gzip_threshold_bytes, json)
+            })?;
             if response.status() == StatusCode::OK {
                 let value = HeaderValue::from_str(&content_type).expect("made of fixed parts");
                 response.headers_mut().insert(CONTENT_TYPE, value);

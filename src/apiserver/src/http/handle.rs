@@ -30,7 +30,7 @@ use super::info::{self, method_verb};
 use super::limits::{REQUESTER, Slot};
 use super::metrics::{self, Subject};
 use super::negotiate::{Accepted, BodyFormat, ErrorForm, Format, Offer, accepted, body_format, takes_json};
-use super::path::{Route, parse};
+use super::path::{Discovery, Route, parse};
 use super::pool::Reservation;
 use super::present::encode;
 use super::query::{Query, WriteOptions};
@@ -345,7 +345,12 @@ impl Api {
 
     /// What is neither an object nor health.
     async fn document(&self, call: &Call, route: Route) -> Result<Response<Body>, StatusError> {
-        if !matches!(call.method, Method::GET | Method::HEAD) {
+        // Upstream serves these indexes whatever the method.
+        let is_index = matches!(
+            route,
+            Route::Root | Route::OpenApiV3(None) | Route::Discovery(Discovery::Groups | Discovery::Group(_))
+        );
+        if !is_index && !matches!(call.method, Method::GET | Method::HEAD) {
             return Err(match route {
                 Route::Unknown => no_such_resource(),
                 _ => method_not_allowed(),
@@ -394,9 +399,8 @@ impl Api {
         prometheus_client::encoding::text::encode(&mut text, &self.registry.lock())
             .map_err(|error| StatusError::internal(error.to_string()))?;
         let mut response = text_response(StatusCode::OK, metrics::plain(&text));
-        response
-            .headers_mut()
-            .insert(http::header::CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8"));
+        let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
+        response.headers_mut().insert(http::header::CONTENT_TYPE, content_type);
         Ok(response)
     }
 }
@@ -425,11 +429,17 @@ impl Call {
         let unrecognized = |why: &str| {
             StatusError::bad_request(format!("the object provided is unrecognized (must be of type {kind}): {why}"))
         };
-        let decoded = self.decode_as(format, api, api_version, kind);
+        let decoded = if format == BodyFormat::Yaml && self.body.trim_ascii().is_empty() {
+            Ok(Decoded { value: Value::Null, duplicates: Vec::new() })
+        } else {
+            self.decode_as(format, api, api_version, kind)
+        };
         let Decoded { value, duplicates } = decoded.map_err(|error| match error.reason {
             Reason::BadRequest => unrecognized(&error.message),
             _ => error,
         })?;
+        // Go decodes null as an object without fields.
+        let value = if value.is_null() { json!({}) } else { value };
         let object = Object::from_value(value).map_err(|_| unrecognized("the body must be a JSON or YAML object"))?;
         audit::about(&object);
         let faults = match format {

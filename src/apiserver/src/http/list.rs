@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Api;
-use super::negotiate::{Accepted, Format};
+use super::negotiate::{Accepted, Format, Shape};
 use super::present::{ListHead, Presenter};
 use super::protobuf::{self, Encoded};
 use super::query::ListOptions;
@@ -149,7 +149,13 @@ impl Api {
         let (revision, map, after) = if options.continuation.is_empty() {
             match options.exact_version() {
                 Some(exact) => {
-                    let map = self.map_at(target, Revision(exact), None).await?;
+                    let map = self.map_at(target, Revision(exact), None).await.map_err(|mut error| {
+                        // Upstream suggests a retry only if a newer version would do too.
+                        if error.has_cause("ResourceVersionTooLarge") {
+                            error.retry_after_seconds = None;
+                        }
+                        error
+                    })?;
                     let map = map.map_err(|error| match error {
                         HistoryError::Compacted { .. } => {
                             StatusError::expired("The resourceVersion for the provided list is too old.")
@@ -278,6 +284,9 @@ impl Api {
         let mut metadata = json!({"resourceVersion": page.revision.to_string()});
         if let Some(token) = page.continuation {
             metadata["continue"] = json!(token);
+        } else if presenter.shape == Shape::Own && presenter.resource.custom().is_some() {
+            // Upstream omits an empty token only from typed lists.
+            metadata["continue"] = json!("");
         }
         if let Some(count) = page.remaining {
             metadata["remainingItemCount"] = json!(count);

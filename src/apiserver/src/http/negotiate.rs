@@ -236,15 +236,16 @@ fn wants_pretty(headers: &HeaderMap, query: &Query) -> Option<bool> {
     }
 }
 
-/// The version of the aggregated discovery document that the client would
+/// The format and version of the aggregated discovery document that the client would
 /// rather have than the separate ones, if any.
-pub(super) fn accepts_aggregated(headers: &HeaderMap) -> Option<&'static str> {
+pub(super) fn accepts_aggregated(headers: &HeaderMap) -> Option<(Format, &'static str)> {
     let header = headers.get(ACCEPT)?.to_str().ok()?;
-    ranges(header).iter().filter(|r| r.quality > 0.0 && r.media == "application/json").find_map(|range| {
+    ranges(header).iter().filter(|r| r.quality > 0.0).find_map(|range| {
+        let format = [Format::Json, Format::Yaml].into_iter().find(|format| format.content_type() == range.media)?;
         match (range.parameter("as"), range.parameter("g"), range.parameter("v")) {
-            ("", ..) => Some(None),
-            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2") => Some(Some("v2")),
-            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2beta1") => Some(Some("v2beta1")),
+            ("", ..) if format == Format::Json => Some(None),
+            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2") => Some(Some((format, "v2"))),
+            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2beta1") => Some(Some((format, "v2beta1"))),
             _ => None,
         }
     })?
@@ -292,9 +293,9 @@ pub(super) fn page_form(headers: &HeaderMap, kind: &str) -> Result<Option<(Forma
     })
 }
 
-/// The first form that can be served, and whether it is to be indented.
+/// The first form that can be served, and whether it is to be indented. As upstream, `q=0` only ranks last.
 fn choose(ranges: &[Range<'_>], offer: Offer) -> Option<(Format, Shape, bool)> {
-    ranges.iter().filter(|range| range.quality > 0.0).find_map(|range| {
+    ranges.iter().find_map(|range| {
         let (format, shape) = serve(range, offer)?;
         Some((format, shape, range.parameter("pretty") == "1"))
     })
@@ -425,7 +426,7 @@ mod tests {
             ("application/json;v=v1;g=meta.k8s.io", Offer::Objects, Err(406)),
             ("text/html", Offer::Objects, Err(406)),
             ("application/yaml", Offer::Watch, Err(406)),
-            ("application/json;q=0", Offer::Objects, Err(406)),
+            ("application/json;q=0", Offer::Objects, Ok((Format::Json, Shape::Own))),
         ] {
             assert_eq!(ask(accept, offer), expected, "{accept}");
         }

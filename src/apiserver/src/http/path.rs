@@ -108,6 +108,12 @@ pub(super) fn parse(path: &str) -> Route {
     let path = path.strip_suffix('/').unwrap_or(path);
     let mut raw: Vec<&str> = Vec::with_capacity(USUAL_SEGMENTS);
     raw.extend(path.split('/'));
+    // After a resource, any number of slashes is ignored.
+    if raw.last() == Some(&"") && !raw.contains(&"proxy") {
+        while matches!(raw[..], ["api", _, _, .., ""] | ["apis", _, _, _, .., ""]) {
+            raw.pop();
+        }
+    }
     if matches!(raw[..], ["api", _, "namespaces", "", _] | ["apis", _, _, "namespaces", "", _]) {
         // So generated clients ask for all namespaces when they are given none.
         let plural = raw.len() - 1;
@@ -131,6 +137,7 @@ pub(super) fn parse(path: &str) -> Route {
 
 fn route(segments: &[&str]) -> Route {
     match segments {
+        ["index.html"] => Route::Root,
         ["version"] => Route::Version,
         ["metrics"] => Route::Metrics,
         ["metrics", "slis"] => Route::Indicators,

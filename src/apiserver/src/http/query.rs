@@ -81,7 +81,9 @@ impl WriteOptions {
     pub(super) fn parse(query: &Query, kind: &str, is_apply: bool) -> Result<Self, StatusError> {
         let mut errors = Vec::new();
         let dry_run = dry_run(query.all("dryRun"), &mut errors);
-        let field_validation = match query.text("fieldValidation") {
+        // A deletion has no options about fields.
+        let field_option = |name: &str| if kind == "DeleteOptions" { "" } else { query.text(name) };
+        let field_validation = match field_option("fieldValidation") {
             "" | "Warn" => FieldValidation::Warn,
             "Ignore" => FieldValidation::Ignore,
             "Strict" => FieldValidation::Strict,
@@ -91,7 +93,7 @@ impl WriteOptions {
                 FieldValidation::Warn
             }
         };
-        let field_manager = query.text("fieldManager").to_owned();
+        let field_manager = field_option("fieldManager").to_owned();
         if field_manager.len() > MAX_FIELD_MANAGER {
             errors.push(FieldError::too_long("fieldManager", MAX_FIELD_MANAGER));
         }

@@ -63,7 +63,10 @@ impl Api {
         let is_beside = !path.name.is_empty() || row.namespaced && path.namespace.is_empty();
         let misplaced = misplaced || is_beside && row.verbs == [Verb::Create];
         let unwatched = path.watch && !row.verbs.contains(&Verb::Watch);
-        if !known || misplaced || unwatched || !path.rest.is_empty() {
+        if !known && !misplaced && row.custom().is_some() {
+            return Err(StatusError::not_found(&row.group, &row.plural, &path.name));
+        }
+        if !known || misplaced || unwatched || !path.rest.is_empty() || path.name.contains('/') {
             return Err(no_such_resource());
         }
         if let Some(why) = names::path_segment(&path.name).first() {
@@ -112,8 +115,9 @@ impl Api {
                 let mut context = call.writer("CreateOptions", false)?;
                 let (object, faults) = call.read_object(self, &row.api_version(), &row.kind).await?;
                 context.faults = faults;
+                let sent_version = object.resource_version().to_owned();
                 let written = Box::pin(self.pipeline.create(&context, &target, object)).await?;
-                self.written(call, &row, &accepted, &written)
+                self.written(call, &row, &accepted, &written, &sent_version)
             }
             Method::DELETE => {
                 allow(&row, Verb::DeleteCollection)?;
@@ -236,7 +240,7 @@ impl Api {
                 }
                 let accepts = !written.removed && delete.cascades;
                 let written = self.conceal(&context, Written { created: false, ..written }).await;
-                let mut response = self.written(call, &row, &accepted, &written)?;
+                let mut response = self.written(call, &row, &accepted, &written, "")?;
                 if accepts {
                     *response.status_mut() = StatusCode::ACCEPTED;
                 }
@@ -256,8 +260,9 @@ impl Api {
         let mut context = call.writer("UpdateOptions", false)?;
         let (object, faults) = call.read_object(self, &target.resource.api_version(), &target.resource.kind).await?;
         context.faults = faults;
+        let sent_version = if context.dry_run { object.resource_version() } else { "" }.to_owned();
         let written = self.pipeline.update(&context, &target, door, object).await?;
-        self.written(call, &target.resource, accepted, &self.conceal(&context, written).await)
+        self.written(call, &target.resource, accepted, &self.conceal(&context, written).await, &sent_version)
     }
 
     async fn patch_object(
@@ -275,7 +280,8 @@ impl Api {
             self.authorize_revealing(&context, "get", &target)?;
         }
         let written = self.pipeline.patch(&context, &target, door, &patch).await?;
-        self.written(call, &target.resource, accepted, &self.conceal(&context, written).await)
+        let sent_version = patch.body["metadata"]["resourceVersion"].as_str().unwrap_or_default();
+        self.written(call, &target.resource, accepted, &self.conceal(&context, written).await, sent_version)
     }
 
     fn read_patch(&self, call: &Call) -> Result<(Patch, Faults), StatusError> {
@@ -354,7 +360,7 @@ impl Api {
             }
             Method::PUT if verbs.contains(&Verb::Update) => self.put(call, target, door, accepted).await,
             Method::PATCH if verbs.contains(&Verb::Patch) => self.patch_object(call, target, door, accepted).await,
-            _ => Err(method_not_allowed()),
+            _ => Err(wrong_subresource_method(&target.resource, &call.method)),
         }
     }
 
@@ -368,7 +374,7 @@ impl Api {
             Method::GET | Method::HEAD => {
                 let version = parse_version(call.query.text("resourceVersion"))?;
                 let scale = self.pipeline.get_scale(&call.reader(), &target, consistency(version)).await?;
-                return self.show_scale(call, &scale, accepted);
+                return self.show_scale(call, &target.resource, &scale, accepted);
             }
             Method::PUT => {
                 let mut context = call.writer("UpdateOptions", false)?;
@@ -382,16 +388,29 @@ impl Api {
                 context.faults = faults;
                 self.pipeline.patch_scale(&context, &target, &patch).await?
             }
-            _ => return Err(method_not_allowed()),
+            _ => return Err(wrong_subresource_method(&target.resource, &call.method)),
         };
-        let mut response = self.show_scale(call, &scale_of(&target.resource, &written.record), accepted)?;
+        let mut response =
+            self.show_scale(call, &target.resource, &scale_of(&target.resource, &written.record), accepted)?;
         note(&mut response, &written.warnings, &written.annotations);
         Ok(response)
     }
 
-    fn show_scale(&self, call: &Call, scale: &Object, accepted: &Accepted) -> Result<Response<Body>, StatusError> {
+    fn show_scale(
+        &self,
+        call: &Call,
+        parent: &Resource,
+        scale: &Object,
+        accepted: &Accepted,
+    ) -> Result<Response<Body>, StatusError> {
         let revision = scale.resource_version().parse().ok().map(Revision);
-        let shown = self.presenter(call, &Arc::new(kinds::scale()), accepted)?.of_object(scale, revision);
+        let mut row = kinds::scale();
+        if parent.custom().is_some()
+            && let Some(age) = row.columns.iter_mut().find(|column| column.name == "Age")
+        {
+            age.kind = "date".into();
+        }
+        let shown = self.presenter(call, &Arc::new(row), accepted)?.of_object(scale, revision);
         self.answer_json(accepted, StatusCode::OK, shown)
     }
 
@@ -473,14 +492,19 @@ impl Api {
         row: &Arc<Resource>,
         accepted: &Accepted,
         written: &Written,
+        sent_version: &str,
     ) -> Result<Response<Body>, StatusError> {
         let presenter = self.presenter(call, row, accepted)?;
         let created = written.created || call.method == Method::POST;
         let code = if created { StatusCode::CREATED } else { StatusCode::OK };
         let mut response = if written.record.revision() == Revision(0) {
-            // Made up by a dry run: there is no version to name.
+            // Made up by a dry run: it has no version but the one that the client sent.
             let mut object = crate::pipeline::shown(row, Object::clone(&written.record.object_once()));
-            object.remove(&["metadata", "resourceVersion"]);
+            if created && !sent_version.is_empty() {
+                object.set(&["metadata", "resourceVersion"], json!(sent_version));
+            } else {
+                object.remove(&["metadata", "resourceVersion"]);
+            }
             self.answer_json(accepted, code, presenter.of_object(&object, None))?
         } else {
             let event = match (written.removed, created) {
@@ -506,6 +530,16 @@ pub(super) fn note(response: &mut Response<Body>, warnings: &[String], annotatio
         audit::annotate(key, value.as_str());
     }
     add_warnings(response, warnings);
+}
+
+/// 405. For a custom resource upstream names the verb and the resource.
+fn wrong_subresource_method(row: &Resource, method: &Method) -> StatusError {
+    let verb = match *method {
+        Method::POST if row.custom().is_some() => Verb::Create,
+        Method::DELETE if row.custom().is_some() => Verb::Delete,
+        _ => return method_not_allowed(),
+    };
+    StatusError::not_supported(&row.group, &row.plural, verb.as_str())
 }
 
 fn allow(row: &Resource, verb: Verb) -> Result<(), StatusError> {

@@ -24,9 +24,8 @@ const OTHER_NAMESPACE: &str = "the namespace of the provided object does not mat
 /// Length of a generated suffix.
 const SUFFIX_LENGTH: usize = 5;
 
-/// Checks that a body belongs to the URL and fills in what it leaves out.
-pub(super) fn match_target(target: &Target, object: &mut Object, names_object: bool) -> Result<(), StatusError> {
-    let row = &target.resource;
+/// Checks that a body is an object of a row's kind and version, and fills them in if it leaves them out.
+pub(super) fn match_type(row: &Resource, object: &mut Object) -> Result<(), StatusError> {
     if object.get(&["metadata"]).is_some_and(|m| !m.is_object() && !m.is_null()) {
         return Err(StatusError::bad_request(format!(
             "{} in version {:?} cannot be handled as a {}: metadata must be an object",
@@ -52,6 +51,12 @@ pub(super) fn match_target(target: &Target, object: &mut Object, names_object: b
             )));
         }
     }
+    Ok(())
+}
+
+/// Checks that a body belongs to the URL and fills in what it leaves out.
+pub(super) fn match_target(target: &Target, object: &mut Object, names_object: bool) -> Result<(), StatusError> {
+    match_type(&target.resource, object)?;
     let namespace = object.namespace();
     if target.namespace.is_empty() {
         // What belongs to the cluster is in no namespace, whatever it says.

@@ -66,7 +66,11 @@ impl Pipeline {
             Some(records) => records.into_iter().find(|record| *record.key() == target.key()),
             None => snapshot.get(&target.key()).cloned(),
         };
-        let record = record.ok_or_else(|| target.not_found())?;
+        let record = record.ok_or_else(|| match &*target.resource.storage {
+            // Upstream uses the singular for this kind alone.
+            "componentstatuses" => StatusError::not_found("", "componentstatus", &target.name),
+            _ => target.not_found(),
+        })?;
         self.shown_record(&target.resource, record).await
     }
 }

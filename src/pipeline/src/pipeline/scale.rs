@@ -43,6 +43,8 @@ fn replicas_of(target: &Target, scale: &Object) -> Result<i64, StatusError> {
     let Some(replicas) = scale.get(&["spec", "replicas"]).filter(|replicas| !replicas.is_null()) else { return Ok(0) };
     match replicas.as_i64() {
         Some(number @ 0..=0x7fff_ffff) => Ok(number),
+        // The object's validation refuses it, and names the object's own field.
+        Some(number) if target.resource.custom().is_some() => Ok(number),
         Some(_) => {
             let error = FieldError::invalid("spec.replicas", replicas, "must be greater than or equal to 0");
             Err(StatusError::invalid("autoscaling", "Scale", &target.name, &[error]))

@@ -158,6 +158,27 @@ async fn server_side_apply_merges_by_key() {
     assert!(unknown.message().contains(".spec.nope: field not declared in schema"), "{}", unknown.message());
 }
 
+/// The expected values are those of kube-apiserver 1.34.
+#[tokio::test]
+async fn responses_have_upstreams_keys_and_codes() {
+    let cluster = with_crontabs(json!([version("v1", true)])).await;
+    cluster.post(TABS, tab("a")).await.expect(201);
+    assert_eq!(cluster.get(TABS).await.expect(200)["metadata"]["continue"], "");
+    let (path, scale) = (format!("{TABS}/a"), format!("{TABS}/a/scale"));
+    assert_eq!(cluster.get(&format!("{path}/none")).await.expect(404)["details"]["name"], "a");
+    assert_eq!(cluster.post(&scale, json!({})).await.expect(405)["details"]["kind"], "crontabs");
+    let negative = patch(&cluster, &scale, MERGE, json!({"spec": {"replicas": -1}})).await.expect(422);
+    assert_eq!(negative["details"]["kind"], "CronTab");
+    let moved = patch(&cluster, &path, MERGE, json!({"apiVersion": "stable.example.com/v9"})).await.expect(422);
+    assert_eq!(moved["details"]["causes"][0]["field"], "apiVersion");
+    let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+    let table = cluster.send(request(Method::GET, &scale, &accept, Body::empty())).await.expect(200);
+    assert_eq!(table["columnDefinitions"][3]["type"], "date");
+    let document = cluster.get("/openapi/v3/apis/stable.example.com/v1").await.expect(200);
+    let item = &document["paths"]["/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}/scale"];
+    assert_eq!(item["get"]["x-kubernetes-group-version-kind"]["kind"], "CronTab");
+}
+
 #[tokio::test]
 async fn status_and_scale_have_doors_of_their_own() {
     let cluster = with_crontabs(json!([version("v1", true)])).await;

@@ -81,6 +81,39 @@ async fn paths_and_methods_that_are_not_served() {
     }
 }
 
+/// The expected values are those of kube-apiserver 1.34.
+#[tokio::test]
+async fn odd_requests_get_upstreams_keys_and_codes() {
+    let cluster = Cluster::start().await;
+    cluster.post(CONFIG_MAPS, config_map("a")).await.expect(201);
+    let merge = "application/merge-patch+json";
+    for (method, rest, media, body, code) in [
+        (Method::GET, "/a//", "", "", 200),
+        (Method::GET, "/a%2Fb", "", "", 404),
+        (Method::POST, "", "application/json", "null", 422),
+        (Method::POST, "", "application/yaml", "", 422),
+        (Method::PATCH, "/a", merge, r#"{"kind": "Other"}"#, 422),
+        (Method::PATCH, "/a", merge, r#"{"metadata": 1}"#, 422),
+        (Method::DELETE, "/a?fieldValidation=x", "", "", 200),
+    ] {
+        let sent = request(method, &format!("{CONFIG_MAPS}{rest}"), &[("content-type", media)], Body::from(body));
+        assert_eq!(cluster.send(sent).await.code, code, "{rest} {body}");
+    }
+    assert_eq!(cluster.get("/index.html").await.code, 200);
+    cluster.get("/apis/networking.k8s.io/v1/ipaddresses?fieldSelector=metadata.namespace%3Da").await.expect(200);
+    assert_eq!(cluster.post("/apis/apps", json!({})).await.expect(200)["kind"], "APIGroup");
+    assert_eq!(cluster.get("/api/v1/componentstatuses/none").await.expect(404)["details"]["kind"], "componentstatus");
+    let versioned = json!({"metadata": {"name": "b", "resourceVersion": "7"}});
+    let tried = cluster.post(&format!("{CONFIG_MAPS}?dryRun=All"), versioned).await.expect(201);
+    assert_eq!(tried["metadata"]["resourceVersion"], "7");
+    let future = cluster.get(&format!("{CONFIG_MAPS}?resourceVersion=999999&resourceVersionMatch=Exact")).await;
+    assert_eq!(future.expect(504)["details"].get("retryAfterSeconds"), None);
+    let yaml = "application/yaml;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+    let discovery = cluster.send(request(Method::GET, "/api", &[("accept", yaml)], Body::empty())).await;
+    assert_eq!(discovery.headers["content-type"], yaml);
+    assert!(String::from_utf8_lossy(&discovery.bytes).contains("kind: APIGroupDiscoveryList"));
+}
+
 #[tokio::test]
 async fn bodies_that_cannot_be_understood() {
     let options = ServerOptions { body_limit_bytes: 100_000, ..ServerOptions::default() };
