@@ -1,101 +1,133 @@
 # Known differences of the topic `writes`; see all.yaml.
 
-# Forms
-- match: '\| Barque: "<absent>" \| Kubernetes: null$'
-  why: Go writes null for some times and lists that are not set. Barque leaves them out, which every client reads as the same.
-- match: '/fieldsV1/f:status/f:conditions/.*/f:last\w+Time \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  why: Upstream gives a writer the times that it has not set, as they are null there.
-- match: 'dryRun=All \| /body/metadata/resourceVersion \| Barque: "<absent>"'
-  why: What a dry run creates has no version. Upstream gives back the one that it was sent.
-- match: '\| /body/details/causes \| Barque: \["spec.ports\[1\]: Duplicate value: .* \| Kubernetes: .*AppProtocol'
-  why: Upstream shows its internal struct of a port.
-- match: '^drawn: pod .* \| /body/details/causes \| Barque: \["spec: Forbidden: pod updates may not change.* \| Kubernetes: \["spec: Forbidden: pod updates'
-  why: Upstream shows the difference of its internal structs of a Pod's spec.
-- match: '^lives: apps/v1/controllerrevisions, 4\. edit.* \| Kubernetes: \[422, \["data: .*field is immutable'
-  why: Upstream compares the data of a revision byte by byte, so that the same JSON with other blanks is a change.
-
-# Patches
-- match: '^patches: strategic \{"spec": \{"\$setElementOrder/ports".* \| Barque: \[200, null\] \| Kubernetes: \[500'
-  why: What names no element in an order orders nothing. Upstream says 500.
-- match: '^patches: strategic .*"port\\": 80\.0.* \| /status \| Barque: \[200'
-  why: 80.0 is the key of port 80. Upstream takes it for another key, and then refuses a second port 80.
-- match: '^patches: strategic drawn 2 \| /(warnings|body/details/causes) \|'
-  why: >
-    Where one patch deletes an element, adds one and gives an order, upstream puts the new one in the place of the deleted one, as both lists
-    share their memory in Go. Barque puts it before the elements that the order does not name, as in every other case.
-- match: '^patches: json .* \| /body/details/causes \| Barque: \["None: operation \d+ at .* \| Kubernetes: "<absent>"$'
-  why: Barque says which operation of a JSON patch has failed, and why. Upstream says only that one has.
-- match: '^patches: .* \| /body/details/causes \| Barque: \["patch: Invalid value: .* \| Kubernetes: \["patch: Invalid value: '
-  why: Of a value of the wrong type Barque shows the patch. Upstream shows the whole patched object, or Go's form of the patch.
-- match: '^patches: \w+ "(|\{|\{\} \{\}|data: \{a: b\})" \| /body/message \|'
-  why: What is no JSON is described by another parser.
-- match: '^patches: strategic .* \| Barque: \[4(00|22), .* \| Kubernetes: \[500, "(map: |unknown patch type|list element|merging lists|The order in|expected a|value for key)'
-  why: A strategic merge patch that makes no sense is the client's fault. Upstream says 500, for want of a Status.
-- match: 'Barque: \[422, \["metadata.resourceVersion: .*must be an unsigned integer.* \| Kubernetes: \[500, "strconv.ParseUint'
-  why: A version that is no number is the client's fault. Upstream says 500, for want of a Status.
-- match: '^patches: json .*"path": ("data/c"|"x/data/c"|"", "value": (1|\[\]))\}?.* \| /(status|body/details/causes|body/message) \|'
-  why: Upstream's library skips what stands before the first slash of a path, and does nothing for a document that is replaced by a number.
-- match: '^patches: json \[\{"op": "test", "path": "/data/c"\}\] \| /status \| .* \| Kubernetes: \[599'
-  why: Upstream panics at a test without a value.
-- match: '^patches: (json .*"remove", "path": "/apiVersion"|merge \{"apiVersion": null\}).* \| /status \| Barque: \[200'
-  why: A version that a patch takes out is that of the address. Upstream then reads the object as its internal struct, which has no metadata.
-- match: '^patches: (merge \{"(kind|apiVersion)": "[\w/]+"|(merge|strategic) \{"metadata": 1)\} \| /status \| Barque: \[400'
-  why: A patch that makes an object one of another kind is refused like such an object. Upstream says 422.
-- match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": (null|"x/a")).* \| /status \| Barque: \[400'
-  why: What is to be deleted from a list must be a list. Upstream overlooks a text there, and deletes the whole list for a null.
-- match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": \[1\]|\$setElementOrder/unknown).* \| /status \| Barque: \[200'
-  why: Deleting or ordering what is not there changes nothing. Upstream says 500.
-- match: '\| /body/metadata/(selfLink \| Barque: "<absent>" \| Kubernetes: "a"|generation \| Barque: "<absent>" \| Kubernetes: 5)$'
-  why: What only the server sets is not taken from clients. Upstream keeps the generation of kinds that have none, and shows a link in dry runs.
-
-# Server-side apply
-- match: '^apply: .* \| Barque: \[400, "failed to create typed patch object.*omits key field.* \| Kubernetes: \[422'
-  why: An element without its key is refused at once. Upstream takes the key to be empty, and refuses that.
-- match: '^apply: .* \| Barque: \[400, ".*cannot unmarshal number 2.5.* \| Kubernetes: \[500'
-  why: A fraction for an integer is the client's fault. Upstream says 500, for want of a Status.
-- match: '^apply: configmap, what cannot be applied, 1[78]\. .* \| /body/message \|'
-  why: A body that is no object is described in Barque's words.
-- match: '^apply: configmap, forging managers, (8|13|14)\. .* \| /body/metadata/managedFields'
-  why: Entries that a client writes are kept as they are, or not at all. Upstream leaves out what it does not understand of them.
-- match: '\. apply /scale .* \| /body/(message|details/causes) \| Barque: .*using apps/v1.* \| Kubernetes: .*using autoscaling/v1'
-  why: A conflict names the version that stands in the manager's entry. Upstream names that of the Scale.
-- match: '^drawn: deployment .* \| Kubernetes: .*before-first-apply.*scale'
-  why: Replicas that nobody owns are free for whoever applies a Scale. Upstream takes such a Scale for one that was never tracked.
-- match: '^drawn: deployment 13, .* \| /body/metadata/managedFields/\d/fieldsV1/f:spec/f:replicas \| Barque: \{\}'
-  why: Who has set the replicas by an update keeps them when a Scale with the same number is written. Upstream forgets that owner.
-- match: '^token: .* post /token.* \| /body/metadata/managedFields \| Barque: "<absent>"'
-  why: A TokenRequest is not stored, and has no managers.
-- match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
-  why: Who scales to zero owns the number of replicas. Upstream leaves the zero out of the Scale, and so nobody owns it.
-- match: '^versions: oldautoscaler, applied in both, 5\. .* \| /body/spec/metrics/0/resource/target/averageUtilization \|'
-  why: >
-    What an applier has said in autoscaling/v1 and no longer says in v2 goes. Upstream keeps the target, as its conversion puts in a default
-    where it looks for what is missing.
-- match: '^approval: .* \| /body/metadata/managedFields'
-  why: Who asks for a certificate owns what the request says. Upstream records no owner of its spec.
-
-# Replacing and deleting
-- match: '\| /body/message \| Barque: "Operation cannot be fulfilled on [^:]*: Precondition failed.* \| Kubernetes: ".*StorageError: invalid object'
-  why: Upstream puts the key in etcd before the same words.
-- match: '^scale: .* merge /scale \| /body/(message|details/kind) \| .* \| Kubernetes: ".*/scale'
-  why: Another uid in a Scale is told of the object, for PUT and PATCH alike. Upstream names the subresource for PATCH only.
-- match: '^update: service, created by update, 1\. replace /status.* \| /status \| Barque: \[404'
-  why: A status creates nothing. Upstream makes a Service of it, which has no address.
-- match: '(pods?, .*\. delete\b|\. delete :pod).* \| (/body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds)|/lifetime) \| .* \| Kubernetes: (0|2|3|"<now>")$'
-  why: A Pod that goes at once goes in one write, and is answered as it was. Upstream marks it first.
-- match: '^delete: namespace, held by nothing, [345]\. '
-  why: A namespace without any finalizer goes at once. Upstream marks it, and keeps it until somebody writes it again.
-- match: '^delete: namespace, held by its metadata, [45]\. .* \| (/body/metadata/deletionGracePeriodSeconds|/new version) \|'
-  why: A second deletion that changes nothing writes nothing. Upstream gives the namespace a grace period of zero then.
-
-# Subresources
-- match: '^binding: .* \| Barque: \[422, \["target\.(name|kind): .* \| Kubernetes: \[500, "target\.'
-  why: A Binding without a node is the client's fault. Upstream says 500, for want of a Status.
 - match: '^binding: pod, bound, .* \| /body/status/nominatedNodeName \| Barque: "<absent>"'
+  kind: version
   why: Since 1.35 a Pod that is bound is no longer nominated (ClearingNominatedNodeNameAfterBinding).
 - match: '^eviction: .* \| /body/details/causes \| Barque: .*because it failed sync'
+  kind: version
   why: Newer versions than the one at hand say that a budget could not be worked out.
+
+- match: '^lives: apps/v1/controllerrevisions, 4\. edit.* \| Kubernetes: \[422, \["data: .*field is immutable'
+  kind: promise
+  why: >
+    Upstream compares the data of a revision byte by byte, so that the same JSON with other blanks is a change. Compatibility promise: releases
+    accepted this.
+- match: '^patches: strategic .*"port\\": 80\.0.* \| /status \| Barque: \[200'
+  kind: promise
+  why: >
+    80.0 is the key of port 80. Upstream takes it for another key, and then refuses a second port 80. Compatibility promise: releases accepted this.
+- match: '^patches: (json .*"remove", "path": "/apiVersion"|merge \{"apiVersion": null\}).* \| /status \| Barque: \[200'
+  kind: promise
+  why: >
+    A version that a patch takes out is that of the address. Upstream then reads the object as its internal struct, which has no metadata.
+    Compatibility promise: releases accepted this.
+- match: '^drawn: deployment .* \| Kubernetes: .*before-first-apply.*scale'
+  kind: promise
+  why: >
+    Replicas that nobody owns are free for whoever applies a Scale. Upstream takes such a Scale for one that was never tracked. Compatibility promise:
+    releases accepted this.
+- match: '^versions: oldautoscaler, applied in both, 5\. .* \| /body/spec/metrics/0/resource/target/averageUtilization \|'
+  kind: promise
+  why: >
+    What an applier has said in autoscaling/v1 and no longer says in v2 goes. Upstream keeps the target, as its conversion puts in a default where it
+    looks for what is missing. Compatibility promise: it does the same as in releases.
+- match: '^delete: namespace, held by nothing, [345]\. '
+  kind: promise
+  why: >
+    A namespace without any finalizer goes at once. Upstream marks it, and keeps it until somebody writes it again. Compatibility promise: it does the
+    same as in releases.
+
+- match: '^patches: strategic \{"spec": \{"\$setElementOrder/ports".* \| Barque: \[200, null\] \| Kubernetes: \[500'
+  kind: upstream-500
+  why: What names no element in an order orders nothing. Upstream says 500.
+- match: '^patches: strategic .* \| Barque: \[4(00|22), .* \| Kubernetes: \[500, "(map: |unknown patch type|list element|merging lists|The order in|expected a|value for key)'
+  kind: upstream-500
+  why: A strategic merge patch that makes no sense is the client's fault. Upstream says 500, for want of a Status.
+- match: 'Barque: \[422, \["metadata.resourceVersion: .*must be an unsigned integer.* \| Kubernetes: \[500, "strconv.ParseUint'
+  kind: upstream-500
+  why: A version that is no number is the client's fault. Upstream says 500, for want of a Status.
+- match: '^patches: json \[\{"op": "test", "path": "/data/c"\}\] \| /status \| .* \| Kubernetes: \[599'
+  kind: upstream-500
+  why: Upstream panics at a test without a value.
+- match: '^patches: strategic .*(\$deleteFromPrimitiveList/finalizers": \[1\]|\$setElementOrder/unknown).* \| /status \| Barque: \[200.* \| Kubernetes: \[500'
+  kind: upstream-500
+  why: Deleting or ordering what is not there changes nothing. Upstream says 500.
+- match: '^apply: .* \| Barque: \[400, ".*cannot unmarshal number 2.5.* \| Kubernetes: \[500'
+  kind: upstream-500
+  why: A fraction for an integer is the client's fault. Upstream says 500, for want of a Status.
+- match: '^binding: .* \| Barque: \[422, \["target\.(name|kind): .* \| Kubernetes: \[500, "target\.'
+  kind: upstream-500
+  why: A Binding without a node is the client's fault. Upstream says 500, for want of a Status.
+
+- match: '\| /body/details/causes \| Barque: \["spec.ports\[1\]: Duplicate value: .* \| Kubernetes: .*AppProtocol'
+  kind: wording
+  why: Upstream shows its internal struct of a port.
+- match: '^drawn: pod .* \| /body/details/causes \| Barque: \["spec: Forbidden: pod updates may not change.* \| Kubernetes: \["spec: Forbidden: pod updates'
+  kind: wording
+  why: Upstream shows the difference of its internal structs of a Pod's spec.
+- match: '^patches: strategic drawn 2 \| /(warnings|body/details/causes) \|'
+  kind: wording
+  why: >
+    Where one patch deletes an element, adds one and gives an order, upstream puts the new one in the place of the deleted one, as both lists share
+    their memory in Go. Barque puts it before the elements that the order does not name, as in every other case.
+- match: '^patches: json .* \| /body/details/causes \| Barque: \["None: operation \d+ at .* \| Kubernetes: "<absent>"$'
+  kind: wording
+  why: Barque says which operation of a JSON patch has failed, and why. Upstream says only that one has.
+- match: '^patches: .* \| /body/details/causes \| Barque: \["patch: Invalid value: .* \| Kubernetes: \["patch: Invalid value: '
+  kind: wording
+  why: Of a value of the wrong type Barque shows the patch. Upstream shows the whole patched object, or Go's form of the patch.
+- match: '^patches: \w+ "(|\{|\{\} \{\}|data: \{a: b\})" \| /body/message \|'
+  kind: wording
+  why: What is no JSON is described by another parser.
+- match: '^apply: configmap, what cannot be applied, 1[78]\. .* \| /body/message \|'
+  kind: wording
+  why: A body that is no object is described in Barque's words.
+- match: '\. apply /scale .* \| /body/(message|details/causes) \| Barque: .*using apps/v1.* \| Kubernetes: .*using autoscaling/v1'
+  kind: wording
+  why: A conflict names the version that stands in the manager's entry. Upstream names that of the Scale.
+- match: '\| /body/message \| Barque: "Operation cannot be fulfilled on [^:]*: Precondition failed.* \| Kubernetes: ".*StorageError: invalid object'
+  kind: wording
+  why: Upstream puts the key in etcd before the same words.
+
+- match: '/fieldsV1/f:status/f:conditions/.*/f:last\w+Time \| Barque: "<absent>" \| Kubernetes: \{\}$'
+  kind: open
+  why: Upstream gives a writer the times that it has not set, as they are null there.
+- match: '^patches: json .*"path": ("data/c"|"x/data/c"|"", "value": (1|\[\]))\}?.* \| /(status|body/details/causes|body/message) \|'
+  kind: open
+  why: Upstream's library skips what stands before the first slash of a path, and does nothing for a document that is replaced by a number.
+- match: '\| /body/metadata/(selfLink \| Barque: "<absent>" \| Kubernetes: "a"|generation \| Barque: "<absent>" \| Kubernetes: 5)$'
+  kind: open
+  why: What only the server sets is not taken from clients. Upstream keeps the generation of kinds that have none, and shows a link in dry runs.
+- match: '^apply: .* \| Barque: \[400, "failed to create typed patch object.*omits key field.* \| Kubernetes: \[422'
+  kind: open
+  why: An element without its key is refused at once. Upstream takes the key to be empty, and refuses that.
+- match: '^apply: configmap, forging managers, (8|13|14)\. .* \| /body/metadata/managedFields'
+  kind: open
+  why: Entries that a client writes are kept as they are, or not at all. Upstream leaves out what it does not understand of them.
+- match: '^drawn: deployment 13, .* \| /body/metadata/managedFields/\d/fieldsV1/f:spec/f:replicas \| Barque: \{\}'
+  kind: open
+  why: Who has set the replicas by an update keeps them when a Scale with the same number is written. Upstream forgets that owner.
+- match: '^token: .* post /token.* \| /body/metadata/managedFields \| Barque: "<absent>"'
+  kind: open
+  why: A TokenRequest is not stored, and has no managers.
+- match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
+  kind: open
+  why: Who scales to zero owns the number of replicas. Upstream leaves the zero out of the Scale, and so nobody owns it.
+- match: '^scale: .* merge /scale \| /body/(message|details/kind) \| .* \| Kubernetes: ".*/scale'
+  kind: open
+  why: Another uid in a Scale is told of the object, for PUT and PATCH alike. Upstream names the subresource for PATCH only.
+- match: '^update: service, created by update, 1\. replace /status.* \| /status \| Barque: \[404'
+  kind: open
+  why: A status creates nothing. Upstream makes a Service of it, which has no address.
+- match: '(pods?, .*\. delete\b|\. delete :pod).* \| (/body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds)|/lifetime) \| .* \| Kubernetes: (0|2|3|"<now>")$'
+  kind: open
+  why: A Pod that goes at once goes in one write, and is answered as it was. Upstream marks it first.
+- match: '^delete: namespace, held by its metadata, [45]\. .* \| (/body/metadata/deletionGracePeriodSeconds|/new version) \|'
+  kind: open
+  why: A second deletion that changes nothing writes nothing. Upstream gives the namespace a grace period of zero then.
 - match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
+  kind: open
   why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
+  kind: open
   why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.
