@@ -37,7 +37,7 @@ pub fn write(
 ) -> Result<(), FileError> {
     let encode = |pem: &str| STANDARD.encode(pem);
     let certificate = encode(&files::read_text(&user.certificate)?);
-    let key = encode(&files::read_text(&user.key)?);
+    let key = encode(&barque_pki::kubeconfig_key(&files::read_text(&user.key)?));
     let authority = encode(authority_pem);
     let clusters: Vec<_> = endpoints
         .iter()

@@ -8,7 +8,7 @@
 use barque_model::k8s_openapi::jiff::Timestamp;
 use barque_pki::certificates::have_one_in_common;
 use barque_pki::inspect::{self, Inspected};
-use barque_pki::{Authority, PkiError, Subject, cluster_id};
+use barque_pki::{Authority, PkiError, Subject, cluster_id, is_outdated, kubeconfig_key};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
@@ -69,7 +69,7 @@ impl Renewal<'_> {
     /// When the certificate cannot be signed.
     pub fn apply(&self, text: &str) -> Result<Option<Renewed>, PkiError> {
         let Some(mut document) = Document::parse(text) else { return Ok(None) };
-        let Some((user, mut pem, key)) = self.credential(&document.value) else { return Ok(None) };
+        let Some((user, mut pem, mut key)) = self.credential(&document.value) else { return Ok(None) };
         let clusters = self.clusters(&document.value);
         let has_signed = |ca: &str| inspect::is_signed_by_first(&pem, ca, self.now);
         let mut former = !has_signed(self.trusted);
@@ -80,17 +80,18 @@ impl Renewal<'_> {
             return Ok(None);
         }
 
-        let is_time =
-            if former { self.may_rekey } else { inspect::first(&pem).is_some_and(|held| held.is_due(self.now)) };
+        let is_due = inspect::first(&pem).is_some_and(|held| held.is_due(self.now))
+            || inspect::certificates(&pem).first().is_some_and(is_outdated);
+        let is_time = if former { self.may_rekey } else { is_due };
         if let Some(signer) = self.signer.filter(|_| is_time) {
             let kept = (!former).then_some(key.as_str());
             let (certificate, new_key) = signer.reissue(kept, &Subject::administrator(), self.now)?;
             document.set(&format!("/users/{user}/user/client-certificate-data"), &STANDARD.encode(&certificate));
-            document.set(&format!("/users/{user}/user/client-key-data"), &STANDARD.encode(new_key));
-            (pem, former, is_trusted) = (certificate, false, true);
+            (pem, key, former, is_trusted) = (certificate, new_key, false, true);
         }
         // Otherwise the embedded CA is the only evidence of who wrote the file.
         if is_trusted {
+            document.set(&format!("/users/{user}/user/client-key-data"), &STANDARD.encode(kubeconfig_key(&key)));
             for (index, bundle) in &clusters {
                 self.update_cluster(&mut document, *index, bundle);
             }
@@ -196,6 +197,16 @@ mod tests {
     }
 
     #[test]
+    fn a_pkcs8_key_becomes_sec1_even_without_the_cas_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let (text, ca) = (written(directory.path(), &Subject::administrator()), open(directory.path()));
+        let pkcs8 = std::fs::read_to_string(directory.path().join("barque-admin.key")).unwrap();
+        let old = text.replace(&STANDARD.encode(field(&text, KEY)), &STANDARD.encode(pkcs8));
+        assert!(field(&text, KEY).contains("BEGIN EC PRIVATE KEY") && old != text);
+        assert_eq!(Renewal { signer: None, ..renewal(&ca, 0) }.apply(&old).unwrap().unwrap().text, text);
+    }
+
+    #[test]
     fn foreign_and_revoked_credentials_are_left_alone() {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (text, ca) = (written(own.path(), &Subject::administrator()), open(own.path()));
@@ -227,6 +238,7 @@ mod tests {
         assert!(waiting.former && waiting.text == text);
         let renewed = renewal(&ca, 0).apply(&text).unwrap().unwrap();
         assert!(!renewed.former && field(&renewed.text, KEY) != field(&text, KEY));
+        assert!(field(&renewed.text, KEY).contains("BEGIN EC PRIVATE KEY"));
         assert_eq!(inspect::all(&field(&renewed.text, bundle)), inspect::all(&ca.certificate_pem));
     }
 }

@@ -37,6 +37,7 @@ impl Template {
         certificate: &str,
         key: &str,
     ) -> String {
+        let key = barque_pki::kubeconfig_key(key);
         let credentials =
             json!({"client-certificate-data": STANDARD.encode(certificate), "client-key-data": STANDARD.encode(key)});
         self.document(server, masters, user, namespace, &credentials)

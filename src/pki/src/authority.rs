@@ -16,12 +16,13 @@ use barque_process::files;
 use barque_settings::ServicesConfig;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
+    ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
 use sha2::{Digest, Sha256};
 
 use crate::asked::{self, Wish};
 use crate::inspect::{self, Inspected};
+use crate::profile::{Signer, is_outdated};
 
 /// Name of the key that signs tokens of service accounts, next to the
 /// authority's certificate.
@@ -173,7 +174,7 @@ pub fn cluster_id(authority_pem: &str) -> String {
 
 /// The authority, able to sign.
 pub struct Authority {
-    issuer: Issuer<'static, KeyPair>,
+    signer: Signer,
     /// Its certificate as PEM.
     pub certificate_pem: String,
 }
@@ -207,11 +208,11 @@ impl Authority {
         let certificate_pem = files::read_text(certificate)?;
         let key = KeyPair::from_pem(&files::read_text(key)?).map_err(|source| error("ca", source))?;
         let own = inspect::certificates(&certificate_pem);
-        if !own.first().is_some_and(|first| inspect::has_key(first, key.der_bytes())) {
+        let Some(first) = own.first().filter(|first| inspect::has_key(first, key.der_bytes())) else {
             return Err(PkiError::OtherKey { path: certificate.to_owned() });
-        }
-        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key).map_err(|source| error("ca", source))?;
-        Ok(Self { issuer, certificate_pem })
+        };
+        let signer = Signer::new(first, key).map_err(|source| error("ca", source))?;
+        Ok(Self { signer, certificate_pem })
     }
 
     /// Signs a certificate request (PEM): its key, with a subject that we
@@ -221,9 +222,8 @@ impl Authority {
     /// When the request is not valid, or a name cannot be in a certificate.
     pub fn sign(&self, request: &str, subject: &Subject, now: Timestamp) -> Result<String, PkiError> {
         let sign = || -> Result<String, rcgen::Error> {
-            let mut request = CertificateSigningRequestParams::from_pem(request)?;
-            request.params = leaf(subject, now)?;
-            Ok(request.signed_by(&self.issuer)?.pem())
+            let request = CertificateSigningRequestParams::from_pem(request)?;
+            self.signer.sign(leaf(subject, now)?, &request.public_key, None)
         };
         sign().map_err(|source| error(&subject.name, source))
     }
@@ -233,7 +233,7 @@ impl Authority {
     /// # Errors
     /// When the request is not valid, or says what cannot be certified.
     pub fn sign_as_asked(&self, request: &str, wish: &Wish, now: Timestamp) -> Result<String, PkiError> {
-        asked::certify(&self.issuer, request, wish, now).map_err(|source| error("certificate request", source))
+        asked::certify(&self.signer, request, wish, now).map_err(|source| error("certificate request", source))
     }
 
     /// Makes sure that a certificate with the subject's names, signed by this
@@ -249,7 +249,7 @@ impl Authority {
                 !held.is_due(now) && subject.alternative_names.iter().all(|name| held.names.contains(name))
             }) && inspect::is_signed_by_first(&text, &self.certificate_pem, now)
             {
-                return Ok(());
+                return self.reissue_if_outdated(paths, &text, now);
             }
         }
         let (certificate, key) = self.issue(subject, now).map_err(|source| error(&subject.name, source))?;
@@ -259,6 +259,22 @@ impl Authority {
         files::write_secret(&paths.key, key.as_bytes())?;
         files::write(&paths.certificate, certificate.as_bytes())?;
         Ok(())
+    }
+
+    /// Replaces the certificate `held` (PEM) if it [`is_outdated`]. The key stays, so the two files match
+    /// at every moment, and a revocation still covers both certificates.
+    pub(crate) fn reissue_if_outdated(
+        &self,
+        paths: &CertificatePaths,
+        held: &str,
+        now: Timestamp,
+    ) -> Result<(), PkiError> {
+        let outdated = inspect::certificates(held).into_iter().next().filter(is_outdated);
+        let Some(old) = outdated.as_ref().and_then(Inspected::of) else { return Ok(()) };
+        let subject = Subject::again(&old).ok_or_else(|| PkiError::Foreign(old.name.clone()))?;
+        let key = files::read_text(&paths.key)?;
+        let (certificate, _) = self.reissue(Some(&key), &subject, now)?;
+        Ok(files::write(&paths.certificate, certificate.as_bytes())?)
     }
 
     /// Replaces a certificate and its key by new ones that say the same.
@@ -280,19 +296,14 @@ impl Authority {
     pub fn reissue(&self, key: Option<&str>, subject: &Subject, now: Timestamp) -> Result<(String, String), PkiError> {
         let issue = || -> Result<(String, String), rcgen::Error> {
             let Some(key) = key else { return self.issue(subject, now) };
-            let (pair, mut params) = (KeyPair::from_pem(key)?, leaf(subject, now)?);
-            // The default depends only on the key.
-            let serial = Sha256::new().chain_update(pair.der_bytes()).chain_update(now.to_string()).finalize();
-            params.serial_number = Some(rcgen::SerialNumber::from_slice(&serial[..16]));
-            Ok((params.signed_by(&pair, &self.issuer)?.pem(), key.to_owned()))
+            Ok((self.signer.sign(leaf(subject, now)?, &KeyPair::from_pem(key)?, None)?, key.to_owned()))
         };
         issue().map_err(|source| error(&subject.name, source))
     }
 
     fn issue(&self, subject: &Subject, now: Timestamp) -> Result<(String, String), rcgen::Error> {
         let key = KeyPair::generate()?;
-        let certificate = leaf(subject, now)?.signed_by(&key, &self.issuer)?;
-        Ok((certificate.pem(), key.serialize_pem()))
+        Ok((self.signer.sign(leaf(subject, now)?, &key, None)?, key.serialize_pem()))
     }
 }
 

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use crate::authority::{Authority, CertificatePaths};
 use crate::inspect::{self, Inspected};
+use crate::profile::{is_outdated, missing_in_ca};
 use crate::stamps::Stamps;
 use crate::tls::{self, Pem, TlsError};
 use crate::trust;
@@ -136,6 +137,10 @@ pub async fn keep(
     world: World,
     shutdown: CancellationToken,
 ) {
+    let missing = inspect::certificates(&certificates.current().authority).first().map(missing_in_ca);
+    if let Some(missing) = missing.filter(|missing| !missing.is_empty()) {
+        warn!(?missing, "strict clients such as Python 3.13 refuse this CA; see docs/operate/certificates.md");
+    }
     let mut failure = ReloadFailure::default();
     let mut looks = 0;
     let mut stamps = Stamps::new(reloaded_files(&certificates.tls, &config));
@@ -236,12 +241,12 @@ fn renewable(config: &impl CertificateSettings) -> Vec<(CertificatePaths, PathBu
     all
 }
 
-fn renew_if_due(paths: &CertificatePaths, authority: &Path, now: Timestamp) {
+pub(crate) fn renew_if_due(paths: &CertificatePaths, authority: &Path, now: Timestamp) {
     let Ok(text) = files::read_text(&paths.certificate) else { return };
     let Ok(authority_pem) = files::read_text(authority) else { return };
     let Some(old) = inspect::first(&text) else { return };
     let (due, foreign) = (old.is_due(now), !inspect::is_signed_by_first(&text, &authority_pem, now));
-    if !due && !foreign {
+    if !due && !foreign && !inspect::certificates(&text).first().is_some_and(is_outdated) {
         return;
     }
     let Some(key) = authority_key(authority) else {
@@ -253,7 +258,9 @@ fn renew_if_due(paths: &CertificatePaths, authority: &Path, now: Timestamp) {
         }
         return;
     };
-    let renewed = Authority::open(authority, &key).and_then(|authority| authority.renew(paths, &old, now));
+    let renewed = Authority::open(authority, &key).and_then(|ca| {
+        if due || foreign { ca.renew(paths, &old, now) } else { ca.reissue_if_outdated(paths, &text, now) }
+    });
     match renewed {
         Ok(()) => info!(certificate = %paths.certificate.display(), subject = old.name, "certificate renewed"),
         Err(error) => {

@@ -4,7 +4,11 @@
 mod asked;
 mod authority;
 pub mod certificates;
+mod encoding;
 pub mod inspect;
+mod profile;
+#[cfg(test)]
+mod profile_tests;
 pub mod request;
 mod stamps;
 pub mod tls;
@@ -16,3 +20,5 @@ pub use authority::{
     check_request, cluster_id, drop_next, forget_former, new_request, next_authority, prepare_anew, prepare_next,
     request_for, request_for_user, request_with, signs, switch_to_next, take_next,
 };
+pub use encoding::kubeconfig_key;
+pub use profile::is_outdated;
