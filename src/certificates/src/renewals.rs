@@ -86,6 +86,10 @@ impl CertificateIssuer for Issuer {
     async fn renew(&self, shown: &[u8], request: RenewRequest) -> Result<RenewReply, Status> {
         self.answer(shown, &request.request_pem)
     }
+
+    fn offers_reissue(&self, shown: &[u8]) -> bool {
+        barque_pki::is_outdated(&CertificateDer::from(shown)) && authority_key(&self.config.tls.ca).is_some()
+    }
 }
 
 /// Serves `/barque/v1/certificates`.
@@ -213,6 +217,31 @@ mod tests {
         assert_eq!(issuer.answer(&old, &request).unwrap_err().code(), tonic::Code::FailedPrecondition);
         let late = issuer.world.now() + (24 * 300).hours();
         assert!(old_says.is_due(late));
+    }
+
+    /// Keeps out older agents that renew without end at older masters.
+    #[test]
+    fn an_outdated_certificate_is_not_due_but_a_signer_offers_to_reissue_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let issuer = issuer(directory.path());
+        let read = |name: &str| std::fs::read_to_string(directory.path().join(name)).unwrap();
+        let key = |name: &str| rcgen::KeyPair::from_pem(&read(name)).unwrap();
+        let ca = rcgen::Issuer::from_ca_cert_pem(&read("ca.crt"), key("ca.key")).unwrap();
+        let time = |at: barque_api::k8s_openapi::jiff::Timestamp| {
+            rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(at.as_second().unsigned_abs())
+        };
+        let held = inspect::first(&read("agent.crt")).unwrap();
+        let mut params = rcgen::CertificateParams::default();
+        (params.not_before, params.not_after) = (time(held.not_before), time(held.not_after));
+        params.distinguished_name.push(rcgen::DnType::CommonName, held.name);
+        params.distinguished_name.push(rcgen::DnType::OrganizationName, held.organization);
+        let old = params.signed_by(&key("agent.key"), &ca).unwrap();
+
+        assert!(issuer.offers_reissue(old.der()));
+        let reply = issuer.answer(old.der(), &barque_pki::new_request().unwrap().1).unwrap();
+        assert!(!reply.due && !issuer.offers_reissue(&inspect::certificates(&reply.certificate_pem)[0]));
+        std::fs::remove_file(directory.path().join("ca.key")).unwrap();
+        assert!(!issuer.offers_reissue(old.der()));
     }
 
     #[test]

@@ -8,11 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_proto::OUTDATED_CERTIFICATE;
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{RenewReply, RenewRequest};
 use rcgen::{CertificateParams, KeyPair};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tonic::Response;
 use tracing::{info, warn};
 
 use crate::masters::Masters;
@@ -65,17 +67,22 @@ pub async fn keep(masters: Arc<Masters>, tls: Tls, period: Duration, shutdown: C
     }
 }
 
-/// One look; true if the certificate was renewed.
+/// One look; true if the certificate was due, and was renewed.
 ///
 /// # Errors
 /// When no master answers well, or files cannot be written.
 pub async fn look(masters: &Masters, tls: &Tls) -> Result<bool, RenewalError> {
     // In this order: what a master tells is not older than what was read before.
     let held = read(&tls.ca);
-    let told = ask(masters, &held, String::new()).await?;
+    let (master, response) = ask_among(masters, masters.all(), &held, String::new()).await?;
+    let is_outdated = response.metadata().contains_key(OUTDATED_CERTIFICATE);
+    let told = response.into_inner();
     let learned = trust(&tls.ca, &held, &told.authorities_pem)?;
     if told.due {
         renew(masters, tls).await?;
+    } else if is_outdated && let Err(error) = reissue(masters, master, tls).await {
+        // The old certificate still works, so this can wait for the next regular check.
+        warn!(error = barque_process::errors::chain(&error), "cannot replace an outdated certificate");
     }
     if learned || told.due {
         // Masters that replace the authority wait until they have seen it.
@@ -94,6 +101,24 @@ async fn renew(masters: &Masters, tls: &Tls) -> Result<(), RenewalError> {
     // A reader between the two writes meets a pair that does not fit, and
     // tries again.
     replace(&tls.key, key.serialize_pem().as_bytes(), 0o600)?;
+    replace(&tls.cert, issued.certificate_pem.as_bytes(), 0o644)?;
+    info!(certificate = %tls.cert.display(), "certificate renewed");
+    Ok(())
+}
+
+/// Replaces an outdated certificate at the master that offered it, since others may run an older release.
+/// The key stays, so no connection meets files that do not match.
+async fn reissue(masters: &Masters, master: String, tls: &Tls) -> Result<(), RenewalError> {
+    let key = KeyPair::from_pem(&read(&tls.key))?;
+    let request = CertificateParams::default().serialize_request(&key)?.pem()?;
+    let issued = ask_among(masters, vec![master], &read(&tls.ca), request).await?.1.into_inner();
+    if issued.due {
+        // A CA rotation came in between, which must replace the key too.
+        return renew(masters, tls).await;
+    }
+    if !is_certificate(&issued.certificate_pem) {
+        return Err(RenewalError::Answer);
+    }
     replace(&tls.cert, issued.certificate_pem.as_bytes(), 0o644)?;
     info!(certificate = %tls.cert.display(), "certificate renewed");
     Ok(())
@@ -149,8 +174,18 @@ fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), RenewalError> {
 /// Asks one master after the other: not all of them may be able to sign. The
 /// connections of sessions would show the certificates that they began with.
 async fn ask(masters: &Masters, trusted: &str, request_pem: String) -> Result<RenewReply, RenewalError> {
+    Ok(ask_among(masters, masters.all(), trusted, request_pem).await?.1.into_inner())
+}
+
+/// The first of `addresses` that responds, and its response.
+async fn ask_among(
+    masters: &Masters,
+    addresses: Vec<String>,
+    trusted: &str,
+    request_pem: String,
+) -> Result<(String, Response<RenewReply>), RenewalError> {
     let mut last = "no master is known".to_owned();
-    for address in masters.all().into_iter().take(MASTERS_ASKED) {
+    for address in addresses.into_iter().take(MASTERS_ASKED) {
         let channel = match masters.connect(&address) {
             Ok(channel) => channel,
             Err(error) => {
@@ -161,7 +196,7 @@ async fn ask(masters: &Masters, trusted: &str, request_pem: String) -> Result<Re
         let mut client = SessionsClient::new(channel);
         let request = RenewRequest { request_pem: request_pem.clone(), authorities_pem: trusted.to_owned() };
         match timeout(PATIENCE, client.renew(request)).await {
-            Ok(Ok(reply)) => return Ok(reply.into_inner()),
+            Ok(Ok(reply)) => return Ok((address, reply)),
             Ok(Err(status)) => last = format!("{address}: {}", cause(&status)),
             Err(_) => last = format!("{address} did not respond"),
         }

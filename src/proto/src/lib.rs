@@ -5,6 +5,10 @@ pub mod fingerprint;
 #[cfg(test)]
 mod release_tests;
 
+/// Metadata of a response to `Sessions.Renew`: the caller's certificate fails strict verification, and this
+/// master can reissue it. `due` cannot say that: older agents would renew at an older master, again and again.
+pub const OUTDATED_CERTIFICATE: &str = "barque-outdated-certificate";
+
 /// Package `barque.v1`.
 #[allow(missing_docs, clippy::all, clippy::pedantic, clippy::unwrap_used)]
 pub mod v1 {

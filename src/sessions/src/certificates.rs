@@ -26,6 +26,11 @@ pub trait CertificateIssuer: Send + Sync + 'static {
     /// `FailedPrecondition` when there is no authority's key here,
     /// `InvalidArgument` when the request cannot be signed.
     async fn renew(&self, shown: &[u8], request: RenewRequest) -> Result<RenewReply, Status>;
+
+    /// Whether a certificate (DER) fails strict verification, and a renewal here would correct that.
+    fn offers_reissue(&self, _shown: &[u8]) -> bool {
+        false
+    }
 }
 
 /// A certificate that an agent or a witness has shown.

@@ -304,13 +304,19 @@ impl Sessions for SessionService {
             .get()
             .cloned()
             .ok_or_else(|| Status::unavailable("this master cannot issue certificates yet"))?;
+        let offers_reissue = issuer.offers_reissue(&shown);
         let wish = request.get_ref().clone();
         let (store, world) = (Arc::clone(&self.store), self.world.clone());
         let answer =
             self.aside(async move { revocation::renew(&*store, &world, &*issuer, &shown, wish).await }).await??;
         let shown = if Identity::of(&request).is_ok() { &self.inner.shown } else { &self.inner.asking };
         shown.note(&request, Some(&request.get_ref().authorities_pem));
-        Ok(Response::new(answer))
+        let mut response = Response::new(answer);
+        if offers_reissue {
+            let value = tonic::metadata::AsciiMetadataValue::from_static("true");
+            response.metadata_mut().insert(barque_proto::OUTDATED_CERTIFICATE, value);
+        }
+        Ok(response)
     }
 
     async fn renew_lease(&self, request: Request<LeaseRequest>) -> Result<Response<LeaseResponse>, Status> {
