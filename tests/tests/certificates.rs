@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use barque_tests::load::Load;
-use barque_tests::{Cluster, Member, Options, eventually, process};
+use barque_tests::wait::{DEADLINE, eventually_by_command};
+use barque_tests::{Cluster, Member, Options, eventually, process, tools, workspace_root};
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -13,6 +14,46 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 const WRITERS: usize = 4;
+
+async fn succeeds(command: Command) -> Result<(), String> {
+    let output = process::run(command, b"", DEADLINE).await?;
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+/// Waits until strict verifiers and an RFC 5280 linter accept the certificates of the CAs, the members, the
+/// administrator and a new user. Then `program`, a version of Barque, must work with both kubeconfigs.
+pub async fn await_strict_verification(cluster: &Cluster, program: &Path) {
+    barque_tests::skip_unless!(tools::OPENSSL.available() && tools::PKILINT.available(), "OpenSSL and pkilint");
+    let user = barque_tests::unique("strict");
+    let kubeconfigs = [cluster.kubeconfig(), cluster.scratch().join(&user)];
+    let operate = |program: &Path, kubeconfig: &Path| {
+        let mut command = Command::new(program);
+        command.arg("cluster").env("KUBECONFIG", kubeconfig).env("XDG_CACHE_HOME", cluster.scratch());
+        command
+    };
+    eventually_by_command("a user is granted access", || {
+        let mut command = operate(&process::barque(), &kubeconfigs[0]);
+        command
+            .args(["access", "grant", &user, "--role", "cluster-admin", "--cluster-wide", "--to"])
+            .arg(&kubeconfigs[1]);
+        succeeds(command)
+    })
+    .await;
+    eventually_by_command("all certificates pass strict verification", || {
+        let mut command = Command::new(tools::PKILINT.path());
+        command.arg(workspace_root().join("tests/tools/certificates.py")).arg(cluster.dir()).args(&kubeconfigs);
+        succeeds(command)
+    })
+    .await;
+    for kubeconfig in &kubeconfigs {
+        eventually_by_command("the command reads the kubeconfig", || {
+            let mut command = operate(program, kubeconfig);
+            command.arg("certs");
+            succeeds(command)
+        })
+        .await;
+    }
+}
 
 /// Puts a certificate of the cluster's authority and its key in place. Two thirds
 /// of its life were over in 2023. Gives it as text.
@@ -106,4 +147,5 @@ async fn masters_and_agents_renew_their_certificates_under_load() {
     load.progress(20).await;
     let ledger = load.stop().await;
     ledger.expect_flawless();
+    await_strict_verification(&cluster, &process::barque()).await;
 }

@@ -340,6 +340,7 @@ async fn the_authority_is_replaced_by_one_command() {
         load.progress(20).await;
         let ledger = load.stop().await;
         ledger.expect_flawless();
+        crate::certificates::await_strict_verification(&cluster, &process::barque()).await;
     }
     assert_eq!(std::fs::read_to_string(pki.join("ca.crt")).unwrap().matches("BEGIN CERTIFICATE").count(), 1);
     assert!(operate(&former, &["status"]).await.is_err(), "masters show certificates of the former authority");

@@ -47,7 +47,9 @@ impl Version {
         let log = std::fs::File::options().append(true).open(member.data_dir.join("output.log")).unwrap();
         let mut command = std::process::Command::new(&self.program);
         command.arg(kind).arg("--config").arg(member.data_dir.join(format!("{kind}.yaml")));
-        if !member.is_agent() {
+        if member.is_agent() {
+            command.args(["--set", "certificateCheckSeconds=1"]);
+        } else {
             command.args(self.arguments);
         }
         Replaced(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
@@ -227,6 +229,15 @@ async fn roll(previous: Option<PathBuf>) {
         let lost: Vec<_> = acknowledged.values().filter(|name| !present.contains(name.as_str())).collect();
         assert!(lost.is_empty(), "{} lost: {lost:?}", client.address());
         assert_eq!(present.iter().filter(|name| name.starts_with("kept-")).count(), kept, "{}", client.address());
+    }
+    if let Some(previous) = &previous {
+        crate::certificates::await_strict_verification(&cluster, previous).await;
+        for member in cluster.members() {
+            let log = std::fs::read_to_string(member.data_dir.join("output.log")).unwrap();
+            // A master also has the front proxy's.
+            let certificates = if member.is_agent() { 1 } else { 2 };
+            assert!(log.matches("certificate renewed").count() <= certificates, "{} renews in a loop", member.name);
+        }
     }
     // Without a new level, the way back stays open after the upgrade.
     if previous.is_some() && status["featureLevel"] == first {
