@@ -42,6 +42,14 @@ VARYING = [
 Each = typing.Callable[["Server"], typing.Any]
 
 
+class JsonLoader(yaml.SafeLoader):
+    """Reads YAML with JSON's types, so that `null` differs from `"null"`."""
+
+
+for tag in ("timestamp", "value", "merge"):
+    JsonLoader.add_constructor(f"tag:yaml.org,2002:{tag}", JsonLoader.construct_yaml_str)
+
+
 @dataclasses.dataclass
 class Answer:
     status: int
@@ -61,7 +69,7 @@ class Answer:
         """Without what varies, and with errors in no particular order. The events of a watch are a list."""
         text = self.text
         if "yaml" in self.form:
-            text = json.dumps(yaml.load(text, yaml.BaseLoader))
+            text = json.dumps(yaml.load(text, JsonLoader))
         for pattern, replacement in VARYING:
             text = pattern.sub(replacement, text)
         try:
