@@ -29,7 +29,7 @@ use crate::schedule;
 const VALUE_BYTES: usize = 1024;
 /// ConfigMaps that are there from the beginning.
 const STORED: usize = 500;
-/// Pods that are read in protobuf.
+/// Pods that are listed.
 const PODS: usize = 200;
 /// Watchers that each get every event.
 const WATCHERS: usize = 10;
@@ -81,6 +81,45 @@ const PATHS: &[Path] = &[
         name: "list",
         times: 5,
         prepare: |_, times| asks((0..times).map(|_| request(Method::GET, "configmaps", Bytes::new()))),
+    },
+    // Running Pods in JSON, which get the keys that are not stored.
+    Path {
+        name: "pod-get",
+        times: 20,
+        prepare: |server, times| {
+            server.running_pods(times);
+            server.ask(get_json("pods"));
+            asks((0..times).map(|n| get_json(&format!("pods/new-{n}"))))
+        },
+    },
+    Path {
+        name: "pod-list",
+        times: 5,
+        prepare: |server, times| {
+            server.running_pods(PODS);
+            server.ask(get_json("pods"));
+            asks((0..times).map(|_| get_json("pods")))
+        },
+    },
+    // For each Pod of a list that nobody has read yet.
+    Path {
+        name: "pod-first-read",
+        times: 40,
+        prepare: |server, times| {
+            server.running_pods(times);
+            asks(std::iter::once(get_json("pods")))
+        },
+    },
+    // For each event and watcher. A Pod has three events, and the first watcher finds their missing keys.
+    Path {
+        name: "pod-watch",
+        times: 60 * WATCHERS,
+        prepare: |server, times| {
+            let path = format!("pods?watch=1&resourceVersion={}", server.store.view().revision());
+            let events = times / WATCHERS;
+            server.running_pods(events / 3);
+            watchers((0..WATCHERS).map(|_| get_json(&path)).collect(), events)
+        },
     },
     Path { name: "protobuf-create", times: 20, prepare: |_, times| asks((0..times).map(post_protobuf)) },
     // For each Pod of a list that nobody has read yet.
@@ -193,6 +232,14 @@ impl Server {
         }
     }
 
+    /// Creates, binds and starts Pods.
+    fn running_pods(&self, count: usize) {
+        for number in 0..count {
+            let bound = self.write(SCHEDULER, bind(&self.write(CONTROLLER, replica(number))));
+            drop(self.write(AGENT, running(&bound)));
+        }
+    }
+
     /// Reads this many events of a watch, which has one in each piece over HTTP/1.
     fn watch(&self, mut request: Request<Full<Bytes>>, events: usize) {
         request.extensions_mut().insert(PeerUser(Arc::clone(&self.user)));
@@ -294,7 +341,11 @@ fn post_protobuf(number: usize) -> Request<Full<Bytes>> {
 }
 
 fn get_protobuf(path: &str) -> Request<Full<Bytes>> {
-    in_protobuf(request(Method::GET, path, Bytes::new()))
+    in_protobuf(get_json(path))
+}
+
+fn get_json(path: &str) -> Request<Full<Bytes>> {
+    request(Method::GET, path, Bytes::new())
 }
 
 /// Watches that resume from before the creation of this many Pods.
@@ -303,7 +354,10 @@ fn watches(server: &Server, events: usize) -> Work {
     for number in 0..events {
         server.ask(post("pods", &pod(number)));
     }
-    let requests: Vec<_> = (0..WATCHERS).map(|_| get_protobuf(&path)).collect();
+    watchers((0..WATCHERS).map(|_| get_protobuf(&path)).collect(), events)
+}
+
+fn watchers(requests: Vec<Request<Full<Bytes>>>, events: usize) -> Work {
     Box::new(move |server| requests.into_iter().for_each(|request| server.watch(request, events)))
 }
 
