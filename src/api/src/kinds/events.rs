@@ -50,9 +50,20 @@ fn rename(mut object: Object, names: impl Iterator<Item = (&'static str, &'stati
     object
 }
 
+/// The `eventTime` that this group shows for an Event in the older style. The schema requires
+/// one, so generated clients fail on a whole list if one item has null, as it does upstream.
+/// An Event with its own `eventTime` must have an `action`, so the two cannot be confused.
+fn implied_time(core: &Object) -> Option<String> {
+    let seconds = core.text(&["firstTimestamp"]).strip_suffix('Z')?;
+    core.text(&["action"]).is_empty().then(|| format!("{seconds}.000000Z"))
+}
+
 /// From the stored shape; an object in the other shape stays as it is.
 fn from_core(object: Object) -> Object {
     let mut object = object;
+    if let Some(time) = implied_time(&object) {
+        object.0.entry("eventTime").or_insert(time.into());
+    }
     for field in REPORTER {
         if object.text(&[field]).is_empty() {
             object.0.remove(field);
@@ -66,6 +77,9 @@ pub(super) fn to_core(object: Object) -> Object {
     let mut core = rename(object, RENAMED.iter().map(|(core, own)| (*own, *core)), "v1");
     for field in REPORTER {
         core.0.entry(field).or_insert_with(|| "".into());
+    }
+    if implied_time(&core).is_some_and(|time| time == core.text(&["eventTime"])) {
+        core.0.remove("eventTime");
     }
     core
 }
