@@ -170,7 +170,7 @@ fn past(text: &[u8], sign: u8) -> Option<&[u8]> {
 }
 
 /// Length of the value with which the rest of an object begins.
-fn length(text: &[u8]) -> Option<usize> {
+pub(crate) fn length(text: &[u8]) -> Option<usize> {
     if !matches!(*text.first()?, b'"' | b'[' | b'{') {
         return text.iter().position(|byte| matches!(*byte, b',' | b'}'));
     }

@@ -14,7 +14,7 @@ t time, T microtime, x bytes, I int-or-string, * anything, o free object,
 @type reference, []token list, {}token map.
 Attributes: ! required, v a Go struct by value (always present), * a scalar
 held by pointer, a a scalar that is always written (other texts, numbers and
-flags are left out when they are zero), 0 a keyed list that is written as null
+flags are left out when they are zero), 0 a field that is written as null
 when it is not set, l=a|s|m:keys list type, m=a|g map type,
 p=strategy[:key] patch strategy, d=json default.
 """
@@ -159,8 +159,23 @@ OMITTED = named("""
 ContainerRestartRule:action ContainerRestartRuleOnExitCodes:operator ParentReference:name,resource
 PodCertificateProjection:keyType,signerName TokenReviewSpec:token ValidatingAdmissionPolicyBindingSpec:policyName
 """)
-# Keyed lists that Go writes as null when they are not set, although they are not required.
-NULLS = named("CustomResourceDefinitionStatus:conditions")
+# Go writes null for an unset time that it holds by value, and for an unset pointer, list or map
+# without `omitempty`. Mostly those are the required ones; these are not required...
+NULLS = named("""
+AllocatedDeviceStatus:conditions AzureFilePersistentVolumeSource:secretNamespace CSINodeDriver:topologyKeys
+CapacityRequestPolicy:default ClusterRole:rules ContainerImage:names ControllerRevision:data
+CustomResourceDefinitionStatus:conditions,storedVersions DeviceClaim:requests EndpointSlice:endpoints,ports
+GRPCAction:service HorizontalPodAutoscalerStatus:currentMetrics IngressClassParametersReference:scope
+LimitedPriorityLevelConfiguration:nominalConcurrencyShares PodGroupSpec:podGroupTemplateRef
+PodGroupTemplate:schedulingConstraints PodGroupTemplateReference:workload ProjectedVolumeSource:sources
+ResourcePolicyRule:namespaces Role:rules TokenRequestSpec:audiences,boundObjectRef,expirationSeconds
+core.v1.TypedLocalObjectReference:apiGroup TypedObjectReference:apiGroup
+""")
+# ...and these are left out all the same.
+NOT_NULLS = named("""
+CapacityRequestPolicyRange:min CounterSet:counters DeviceCounterConsumption:counters IPAddressSpec:parentRef
+ObjectMeta:creationTimestamp ServerStorageVersion:decodableVersions ValidatingAdmissionPolicyBindingSpec:validationActions
+""")
 # Key fields of associative lists that may be left out.
 DEFAULTS = {"ContainerPort.protocol": "TCP", "ServicePort.protocol": "TCP", "LocalObjectReference.name": ""}
 
@@ -211,7 +226,9 @@ def attributes(owner, gvks, field, schema, required):
         out.append("*")
     elif names & ALWAYS or (field in required and not names & OMITTED and (plain or token(schema) in ("q", "I"))):
         out.append("a")
-    elif names & NULLS:
+    is_time = token(schema) in ("t", "T") and "*" not in out
+    is_nil = field in required and "a" not in out and "v" not in out
+    if names & NULLS or ((is_time or is_nil) and not names & (NOT_NULLS | OMITTED)):
         out.append("0")
     # Base64 text is a list of bytes to Go; here it is text.
     kind = schema.get("x-kubernetes-list-type") if schema.get("type") == "array" else None

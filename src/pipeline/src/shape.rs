@@ -2,10 +2,10 @@
 //! pipeline and the admission plugins both need these.
 
 use barque_api::resource::split_api_version;
-use barque_api::schema::{self, Findings, TypeDef};
+use barque_api::schema::{self, Findings, ServedKeys, TypeDef};
 use barque_api::selector::LabelSelector;
 use barque_api::{Object, Resource};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 /// The shape of a kind's objects.
 pub(crate) fn shape(row: &Resource) -> Option<&TypeDef> {
@@ -35,6 +35,15 @@ pub(crate) fn shape_of<'a>(row: &'a Resource, object: &Object) -> Option<&'a Typ
 pub(crate) fn builtin_shape(object: &Object) -> Option<&'static TypeDef> {
     let (group, version) = split_api_version(object.api_version());
     schema::builtin().kind(group, version, object.kind())
+}
+
+/// Adds the keys that responses have to an object of a built-in kind. [`normalize`] undoes that.
+pub(crate) fn add_served_keys(object: &mut Map<String, Value>) {
+    let [api_version, kind] = ["apiVersion", "kind"].map(|key| object.get(key).and_then(Value::as_str));
+    let (group, version) = split_api_version(api_version.unwrap_or_default());
+    if let Some(keys) = ServedKeys::of(group, version, kind.unwrap_or_default()) {
+        keys.fill(object);
+    }
 }
 
 /// Drops fields that the kind does not have from what admission has made of an

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use barque_model::schema::{MissingKeys, ServedKeys};
 use barque_model::selector::{Selectable, SelectableFields};
 use barque_model::typed::{self, Decode};
 use barque_model::{Object, json};
@@ -193,6 +194,7 @@ struct Views {
     outline: OnceLock<Arc<dyn Any + Send + Sync>>,
     selectable: OnceLock<Box<Selectable>>,
     attachment: OnceLock<Box<AnyView>>,
+    missing_keys: OnceLock<MissingKeys>,
 }
 
 impl Record {
@@ -252,6 +254,28 @@ impl Record {
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
+    }
+
+    /// Which of its kind's `keys` the JSON lacks, found at most once.
+    #[must_use]
+    pub fn missing_keys(&self, keys: &'static ServedKeys) -> &MissingKeys {
+        self.views().missing_keys.get_or_init(|| {
+            // The revision is the last member of the metadata: `"}` follows.
+            keys.missing(&self.bytes, self.revision_at as usize + digits(self.revision) + 2)
+        })
+    }
+
+    /// The JSON with all of its kind's `keys`; a copy only if it lacks some.
+    #[must_use]
+    pub fn served(&self, keys: &'static ServedKeys) -> Bytes {
+        let missing = self.missing_keys(keys);
+        let added = missing.added_bytes();
+        if added == 0 {
+            return self.bytes.clone();
+        }
+        let mut out = Vec::with_capacity(self.bytes.len() + added);
+        missing.append(&self.bytes, 0..self.bytes.len(), &mut out);
+        Bytes::from(out)
     }
 
     /// What it counts against the storage quota, in bytes: its JSON without the

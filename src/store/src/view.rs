@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use barque_model::schema::ServedKeys;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rustc_hash::FxHashMap;
@@ -48,13 +49,14 @@ pub struct Event {
     /// The object before the change, unless it was added.
     pub previous: Option<Arc<Record>>,
     frame: OnceLock<Bytes>,
+    served_frame: OnceLock<Bytes>,
 }
 
 impl Event {
     /// An event from its parts.
     #[must_use]
     pub fn new(kind: EventKind, record: Arc<Record>, previous: Option<Arc<Record>>) -> Self {
-        Self { kind, record, previous, frame: OnceLock::new() }
+        Self { kind, record, previous, frame: OnceLock::new(), served_frame: OnceLock::new() }
     }
 
     /// The revision of the change.
@@ -67,14 +69,22 @@ impl Event {
     /// feed) for watchers without a selector; encoded once, shared by all.
     #[must_use]
     pub fn frame(&self) -> &Bytes {
-        self.frame.get_or_init(|| {
-            let kind = match self.kind {
-                EventKind::Added => "ADDED",
-                EventKind::Modified => "MODIFIED",
-                EventKind::Deleted => "DELETED",
-            };
-            json_frame(kind, self.record.bytes())
-        })
+        self.frame.get_or_init(|| self.frame_around(self.record.bytes()))
+    }
+
+    /// As [`Event::frame`], around [`Record::served`].
+    #[must_use]
+    pub fn served_frame(&self, keys: &'static ServedKeys) -> &Bytes {
+        self.served_frame.get_or_init(|| self.frame_around(&self.record.served(keys)))
+    }
+
+    fn frame_around(&self, object: &[u8]) -> Bytes {
+        let kind = match self.kind {
+            EventKind::Added => "ADDED",
+            EventKind::Modified => "MODIFIED",
+            EventKind::Deleted => "DELETED",
+        };
+        json_frame(kind, object)
     }
 }
 

@@ -34,6 +34,35 @@ struct Expected {
 }
 
 impl Expected {
+    /// Up to 0.4.0, responses lacked the keys that Kubernetes sends when they are unset.
+    fn add_unset_keys(&mut self) {
+        let add = |object: &mut Value, key: &str, value: Value| {
+            object.as_object_mut().unwrap().entry(key).or_insert(value);
+        };
+        for (path, items) in &mut self.lists {
+            for item in items {
+                match path.as_str() {
+                    "/api/v1/events" => add(item, "eventTime", Value::Null),
+                    "/apis/events.k8s.io/v1/events" => {
+                        let time = item["deprecatedFirstTimestamp"].as_str().map(|time| time.replace('Z', ".000000Z"));
+                        add(item, "eventTime", json!(time));
+                    }
+                    "/apis/discovery.k8s.io/v1/endpointslices" => {
+                        add(item, "endpoints", Value::Null);
+                        add(item, "ports", Value::Null);
+                    }
+                    "/api/v1/pods" => {
+                        let conditions = item.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+                        for condition in conditions.into_iter().flatten() {
+                            add(condition, "lastProbeTime", Value::Null);
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
     /// A restore of the cluster annotates each Node as awaited, and cancels a volume's restore that was copying.
     fn allow_for_restore(&mut self) {
         for path in ["/api/v1/nodes", "/api/v1/persistentvolumes"] {
@@ -112,7 +141,8 @@ impl Fixture {
         fs::write(home.join("pki/ca.crt"), read(home, "pki/ca.crt") + &old_ca).unwrap();
 
         let client = Client::new(&Kubeconfig::read(&home.join("kubeconfig")).unwrap().access(None).unwrap());
-        let expected = serde_json::from_str(&read(home, "expected.json")).unwrap();
+        let mut expected: Expected = serde_json::from_str(&read(home, "expected.json")).unwrap();
+        expected.add_unset_keys();
         Self { dir, ports, client, expected }
     }
 

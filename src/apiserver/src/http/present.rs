@@ -1,12 +1,16 @@
 //! Objects in the shape that a client asked for: as they are stored, in
-//! another version's shape, as rows of a table, or their metadata only.
+//! another version's shape, as rows of a table, or their metadata only. Whole
+//! objects get the keys that Kubernetes always sends ([`ServedKeys`]).
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::resource::split_api_version;
+use barque_api::schema::ServedKeys;
 use barque_api::{Object, Resource, StatusError, table};
 use barque_store::view::json_frame;
-use barque_store::{Record, Revision};
+use barque_store::{Event, Record, Revision};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -55,6 +59,8 @@ pub(super) struct Presenter {
     pub now: Timestamp,
     /// Only where records are sent as protobuf.
     protobuf: Option<(Encoder, Arc<Cache>)>,
+    /// Only where JSON or YAML is sent, of a kind whose objects can lack keys.
+    keys: Option<&'static ServedKeys>,
 }
 
 impl Presenter {
@@ -73,7 +79,9 @@ impl Presenter {
             _ => None,
         };
         let protobuf = encoder.map(|encoder| (encoder, Arc::clone(cache)));
-        Self { resource, format: accepted.format, shape: accepted.shape.clone(), include, now, protobuf }
+        let needs_keys = accepted.format != Format::Protobuf && resource.custom().is_none();
+        let keys = if needs_keys { ServedKeys::of(&resource.group, &resource.version, &resource.kind) } else { None };
+        Self { resource, format: accepted.format, shape: accepted.shape.clone(), include, now, protobuf, keys }
     }
 
     /// Whether stored objects are shown as they are.
@@ -81,9 +89,25 @@ impl Presenter {
         self.shape == Shape::Own && self.resource.conversion.is_none()
     }
 
-    /// Whether stored bytes can be sent as they are.
+    /// Whether stored bytes can be sent without being decoded.
     pub(super) fn is_stored(&self) -> bool {
         self.is_plain() && self.format == Format::Json
+    }
+
+    /// The frame that all watchers share for whom [`Presenter::is_stored`] holds.
+    pub(super) fn shared_frame(&self, event: &Event) -> Bytes {
+        self.keys.map_or_else(|| event.frame(), |keys| event.served_frame(keys)).clone()
+    }
+
+    fn served_bytes(&self, record: &Record) -> Bytes {
+        self.keys.map_or_else(|| record.bytes().clone(), |keys| record.served(keys))
+    }
+
+    fn served_value(&self, mut object: Object) -> Value {
+        if let Some(keys) = self.keys {
+            keys.fill(&mut object.0);
+        }
+        Value::Object(object.0)
     }
 
     /// An item of a list or watch in protobuf, if that is the format. `event` is the
@@ -118,7 +142,7 @@ impl Presenter {
     /// A single object as a document of its own.
     pub(super) fn document(&self, record: &Record) -> Bytes {
         if self.is_plain() {
-            return record.bytes().clone();
+            return self.served_bytes(record);
         }
         let object = self.object(record);
         self.of_object(&object, Some(record.revision()))
@@ -127,7 +151,7 @@ impl Presenter {
     /// As [`Presenter::document`], for an object that is not a record.
     pub(super) fn of_object(&self, object: &Object, revision: Option<Revision>) -> Bytes {
         match &self.shape {
-            Shape::Own => encode(&object.0),
+            Shape::Own => encode(&self.served_value(object.clone())),
             Shape::Metadata(version) => encode(&partial(object, version)),
             Shape::Table(version) => {
                 let metadata = revision.map_or_else(|| json!({}), |r| json!({"resourceVersion": r.to_string()}));
@@ -139,8 +163,8 @@ impl Presenter {
     /// An object or a table row as JSON.
     fn item(&self, record: &Record) -> Bytes {
         match &self.shape {
-            Shape::Own if self.is_plain() => record.bytes().clone(),
-            Shape::Own => encode(&self.object(record).0),
+            Shape::Own if self.is_plain() => self.served_bytes(record),
+            Shape::Own => encode(&self.served_value(Arc::unwrap_or_clone(self.object(record)))),
             Shape::Metadata(version) => {
                 partial_bytes(record, version).unwrap_or_else(|| encode(&partial(&self.object(record), version)))
             }
@@ -157,15 +181,19 @@ impl Presenter {
         }
         let cut = if self.is_plain() { without_type(record, &self.resource) } else { None };
         if let Some(parts) = cut {
+            let missing = self.keys.map(|keys| record.missing_keys(keys));
             for part in parts {
-                out.extend_from_slice(part);
+                match missing {
+                    Some(missing) => missing.append(record.bytes(), part, out),
+                    None => out.extend_from_slice(&record.bytes()[part]),
+                }
             }
             return;
         }
         let mut object = Arc::unwrap_or_clone(self.object(record));
         object.0.remove("apiVersion");
         object.0.remove("kind");
-        out.extend_from_slice(&encode(&object.0));
+        out.extend_from_slice(&encode(&self.served_value(object)));
     }
 
     /// As [`Presenter::append_item`], to be encoded further.
@@ -230,9 +258,13 @@ impl Presenter {
             metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
         }
         match &self.shape {
-            Shape::Own => encode(&json!({
-                "kind": self.resource.kind, "apiVersion": self.resource.api_version(), "metadata": metadata,
-            })),
+            Shape::Own => {
+                let mut object = Object::default();
+                object.set(&["apiVersion"], json!(self.resource.api_version()));
+                object.set(&["kind"], json!(self.resource.kind));
+                object.set(&["metadata"], metadata);
+                encode(&self.served_value(object))
+            }
             Shape::Metadata(version) => encode(&json!({
                 "kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata,
             })),
@@ -272,7 +304,7 @@ impl Presenter {
         match self.include {
             Include::None => row["object"] = Value::Null,
             Include::Metadata => row["object"] = partial(object, version),
-            Include::Object => row["object"] = json!(object.0),
+            Include::Object => row["object"] = self.served_value(object.clone()),
         }
         row
     }
@@ -289,11 +321,11 @@ pub(super) struct ListHead {
 /// The bytes of a stored object around its `apiVersion` and `kind`; nothing is
 /// decoded. Members stand in the order of their names, so both come before the
 /// metadata, and mostly first.
-fn without_type<'r>(record: &'r Record, resource: &Resource) -> Option<[&'r [u8]; 3]> {
+fn without_type(record: &Record, resource: &Resource) -> Option<[Range<usize>; 3]> {
     let bytes: &[u8] = record.bytes();
     let first = bytes.strip_prefix(b"{\"apiVersion\":\"").and_then(behind_text);
     if let Some(rest) = first.and_then(|rest| rest.strip_prefix(b"\"kind\":\"")).and_then(behind_text) {
-        return Some([&bytes[..1], rest, &[]]);
+        return Some([0..1, bytes.len() - rest.len()..bytes.len(), Range::default()]);
     }
     // Within a text the quotation marks would be escaped. Data may have members
     // of these names, but lie between the two.
@@ -312,7 +344,7 @@ fn without_type<'r>(record: &'r Record, resource: &Resource) -> Option<[&'r [u8]
         let before = head[..at].strip_suffix('"')?.strip_suffix(&*resource.kind)?.strip_suffix("\"kind\":\"")?;
         Some((before.len(), at + 1))
     })?;
-    Some([&bytes[..version_at], bytes.get(version_end..kind_at)?, &bytes[kind_end..]])
+    (version_end <= kind_at).then_some([0..version_at, version_end..kind_at, kind_end..bytes.len()])
 }
 
 /// What follows the rest of a text and a comma.
@@ -340,6 +372,15 @@ pub(super) fn partial(object: &Object, version: &str) -> Value {
         "kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"),
         "metadata": object.metadata().cloned().unwrap_or_default(),
     })
+}
+
+/// The JSON of a built-in kind that is never stored, such as a review.
+pub(super) fn encode_unstored(mut object: Object) -> Bytes {
+    let (group, version) = split_api_version(object.api_version());
+    if let Some(keys) = ServedKeys::of(group, version, object.kind()) {
+        keys.fill(&mut object.0);
+    }
+    encode(&object.0)
 }
 
 pub(super) fn encode<T: serde::Serialize + ?Sized>(value: &T) -> Bytes {

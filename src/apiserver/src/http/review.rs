@@ -18,7 +18,7 @@ use super::Api;
 use super::handle::Call;
 use super::negotiate::{Offer, Shape, accepted};
 use super::path::ResourcePath;
-use super::present::{encode, partial};
+use super::present::{encode, encode_unstored, partial};
 use super::resource::note;
 use super::respond::json_response;
 use crate::auth::{Attributes, Decision, User};
@@ -115,7 +115,7 @@ impl Api {
         object.set(&["status"], status);
         let answer = match &accepted.shape {
             Shape::Metadata(version) => encode(&partial(&object, version)),
-            Shape::Own | Shape::Table(_) => encode(&object.0),
+            Shape::Own | Shape::Table(_) => encode_unstored(object),
         };
         let mut response = json_response(StatusCode::CREATED, &accepted, self.options.gzip_threshold_bytes, answer)?;
         note(&mut response, &[complaints, warnings].concat(), &annotations);

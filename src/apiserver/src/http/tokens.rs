@@ -11,7 +11,7 @@ use http::{Response, StatusCode};
 use super::Api;
 use super::handle::{Call, no_such_resource};
 use super::negotiate::Accepted;
-use super::present::encode;
+use super::present::encode_unstored;
 use super::resource::note;
 use super::respond::{add_warnings, json_response, text_response};
 use crate::audit;
@@ -39,7 +39,7 @@ impl Api {
         let (request, complaints) = call.read_unstored(self, &context, "authentication.k8s.io", "TokenRequest").await?;
         let issued = self.pipeline.request_token(&context, &target, &tokens, request).await?;
         audit::annotate(ISSUED, issued.credential_id.as_str());
-        let answer = encode(&issued.answer.0);
+        let answer = encode_unstored(issued.answer);
         let mut response = json_response(StatusCode::CREATED, accepted, self.options.gzip_threshold_bytes, answer)?;
         add_warnings(&mut response, &complaints);
         note(&mut response, &issued.warnings, &issued.annotations);

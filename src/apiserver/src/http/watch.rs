@@ -363,7 +363,7 @@ impl Watcher {
         }
         if self.selector.is_everything() && self.presenter.is_stored() {
             self.sent.inc();
-            return self.push(event.frame().clone()).await;
+            return self.push(self.presenter.shared_frame(event)).await;
         }
         self.change(event).await
     }
@@ -401,7 +401,7 @@ impl Watcher {
         };
         if is_unchanged && self.presenter.is_stored() {
             self.sent.inc();
-            return self.push(event.frame().clone()).await;
+            return self.push(self.presenter.shared_frame(event)).await;
         }
         match (before, now) {
             (false, true) => self.send("ADDED", &event.record).await,

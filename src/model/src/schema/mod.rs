@@ -12,6 +12,7 @@ mod base64;
 mod check;
 mod complete;
 mod decode;
+mod keys;
 mod load;
 mod strict;
 mod time;
@@ -26,6 +27,7 @@ pub use check::{Findings, check, kind_of, normalize, normalize_struct, normalize
 pub use complete::{complete, is_whole};
 pub use decode::{Decoded, Limits, MAX_DUPLICATES, decode_json, decode_json_within};
 pub(crate) use decode::{MAX_PARSED_DEPTH, parse_json};
+pub use keys::{MissingKeys, ServedKeys};
 pub use strict::Faults;
 
 /// Whether and how a list is merged by server-side apply.
@@ -152,7 +154,7 @@ pub enum Zero {
     Omitted,
     /// It means the same as none, and stands in its place.
     Written,
-    /// Of a list: Kubernetes has a null in place of none, so nobody ever adds the list itself.
+    /// As `Kept`, and Kubernetes has a null in place of none. So nobody ever adds such a list itself.
     Null,
 }
 
@@ -275,9 +277,13 @@ impl Schema {
     /// The shape of a kind.
     #[must_use]
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<&TypeDef> {
+        Some(&self.types[self.index(group, version, kind)?])
+    }
+
+    fn index(&self, group: &str, version: &str, kind: &str) -> Option<usize> {
         let places = self.by_kind.get(kind)?;
         let (.., index) = places.iter().find(|(g, v, _)| g == group && v == version)?;
-        Some(&self.types[*index as usize])
+        Some(*index as usize)
     }
 
     /// A shape by its OpenAPI definition name.

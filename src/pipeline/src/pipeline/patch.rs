@@ -15,6 +15,7 @@ use super::execute::Planned;
 use super::releases::health::configuration::STAMP;
 use super::update::{Ownership, require_version};
 use super::{Door, Notes, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model, shown, stored};
+use crate::shape::add_served_keys;
 
 impl Pipeline {
     /// Patches an object (or its status).
@@ -162,7 +163,13 @@ pub(super) enum Manner<'a> {
 /// may name any `kind` and `apiVersion`: they are dropped, for
 /// [`meta::match_target`] to fill in.
 pub(super) fn patched(object: &Object, change: &Patch, shape: Option<&TypeDef>) -> Result<Object, StatusError> {
-    let mut new = patch::apply(change.kind, object, &change.body, shape)?;
+    // A JSON patch may remove or test any key that its author has read.
+    let served = (change.kind == PatchType::Json && shape.is_some()).then(|| {
+        let mut served = object.clone();
+        add_served_keys(&mut served.0);
+        served
+    });
+    let mut new = patch::apply(change.kind, served.as_ref().unwrap_or(object), &change.body, shape)?;
     if change.kind == PatchType::Strategic {
         for field in ["apiVersion", "kind"] {
             if new.get(&[field]).is_some_and(Value::is_string) {

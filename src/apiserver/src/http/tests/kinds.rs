@@ -178,7 +178,7 @@ async fn what_is_left_out_is_defaulted_and_shown() {
     assert_eq!(driver["spec"]["attachRequired"], true);
     let path = format!("/apis/resource.k8s.io/v1/{NAMESPACE}/resourceclaims");
     let claim = cluster.post(&path, named("resource.k8s.io/v1", "ResourceClaim")).await.expect(201);
-    assert_eq!((&claim["spec"], &claim["status"]), (&json!({"devices": {}}), &json!({})));
+    assert_eq!((&claim["spec"], &claim["status"]), (&json!({"devices": {"requests": null}}), &json!({})));
     assert!(claim["metadata"]["managedFields"].is_null(), "what was not given is nobody's");
     let path = format!("/apis/apps/v1/{NAMESPACE}/deployments");
     let refused = cluster.post(&path, named("apps/v1", "Deployment")).await;

@@ -400,3 +400,47 @@ async fn watches_come_in_protobuf_to_who_takes_nothing_else() {
     assert!(event.windows(24).any(|window| window == b"k8s.io/initial-events-end"[..24].as_ref()));
     assert!(event.windows(old.to_string().len()).any(|window| window == old.to_string().as_bytes()));
 }
+
+/// Keeps out: a `KeyError` in clients that index what Kubernetes sends as null.
+#[tokio::test]
+async fn null_keys_are_in_every_response_and_never_stored() {
+    let cluster = Cluster::start().await;
+    let start = cluster.get(CONFIG_MAPS).await.expect(200)["metadata"]["resourceVersion"].clone();
+    let event = json!({"metadata": {"name": "e"}, "firstTimestamp": "2026-11-01T00:00:00Z"});
+    let mut created = Value::Null;
+    for query in ["?dryRun=All", ""] {
+        created = cluster.post(&format!("/api/v1/namespaces/default/events{query}"), event.clone()).await.expect(201);
+        assert_eq!(created.get("lastTimestamp"), Some(&Value::Null), "{query}");
+    }
+    for (group, key, time) in [
+        ("api", "lastTimestamp", Value::Null),
+        ("apis/events.k8s.io", "deprecatedLastTimestamp", json!("2026-11-01T00:00:00.000000Z")),
+    ] {
+        let all = format!("/{group}/v1/namespaces/default/events");
+        let one = format!("{all}/e");
+        let read = cluster.get(&one).await.expect(200);
+        let mut seen = vec![read.clone(), cluster.get(&all).await.expect(200)["items"][0].clone()];
+        for version in ["0", start.as_str().expect("a version")] {
+            let mut watch = Watch::open(&cluster, &format!("{all}?watch=1&resourceVersion={version}")).await;
+            seen.push(watch.expect("ADDED", "e").await);
+        }
+        let headers = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+        let table = request(Method::GET, &format!("{all}?includeObject=Object"), &headers, Body::empty());
+        seen.push(cluster.send(table).await.expect(200)["rows"][0]["object"].clone());
+        let patch = json!([{"op": "test", "path": "", "value": read}, {"op": "remove", "path": format!("/{key}")}]);
+        for (method, media, body) in
+            [(Method::PUT, "application/json", read), (Method::PATCH, "application/json-patch+json", patch)]
+        {
+            let write = request(method, &one, &[("content-type", media)], Body::from(body.to_string()));
+            seen.push(cluster.send(write).await.expect(200));
+        }
+        for object in seen {
+            assert_eq!((object.get(key), object.get("eventTime")), (Some(&Value::Null), Some(&time)), "{object}");
+            assert_eq!(object["metadata"], created["metadata"]);
+        }
+        let yaml = cluster.send(request(Method::GET, &all, &[("accept", "application/yaml")], Body::empty())).await;
+        assert!(String::from_utf8_lossy(&yaml.bytes).contains(&format!("{key}: null")));
+    }
+    let stored = cluster.find("events", "default", "e").expect("stored");
+    assert_eq!((stored.get("lastTimestamp"), stored.get("eventTime")), (None, None));
+}

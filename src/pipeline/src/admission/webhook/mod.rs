@@ -328,7 +328,7 @@ impl Admission for MutatingWebhooks {
                 continue;
             }
             any = true;
-            let review = Review::new(request, &row, object);
+            let review = Review::for_webhook(request, &row, object);
             let shown_object = review.object().clone();
             let verdict = match self.0.reply(hook, request, review)? {
                 Reply::Verdict(verdict) => verdict,
@@ -396,7 +396,7 @@ impl Admission for ValidatingWebhooks {
         let (mut replies, mut waiting) = (Vec::new(), Vec::new());
         for (index, hook) in hooks.iter().enumerate() {
             let Some(row) = self.0.matches(hook, request, object)? else { continue };
-            match self.0.reply(hook, request, Review::new(request, &row, object)) {
+            match self.0.reply(hook, request, Review::for_webhook(request, &row, object)) {
                 Ok(Reply::Waiting(question)) => waiting.push(*question),
                 reply => replies.push((index, hook, reply)),
             }

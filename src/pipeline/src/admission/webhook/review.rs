@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::rules::operation_name;
 use crate::request::{AdmissionRequest, FieldValidation, Operation, Propagation, QuestionId};
-use crate::shape::{replicas_path, scale_at, shown, stored, tidy};
+use crate::shape::{add_served_keys, replicas_path, scale_at, shown, stored, tidy};
 
 /// The subresource whose object stands for another one.
 const SCALE: &str = "scale";
@@ -168,6 +168,20 @@ impl Review {
         put("dryRun", json!(request.context.dry_run));
         put("options", options(request));
         Self { request: review }
+    }
+
+    /// As [`Review::new`], with the keys that responses have. CEL does without them:
+    /// existing policies rely on `has()` being false for an unset field.
+    pub(super) fn for_webhook(request: &AdmissionRequest<'_>, row: &Resource, object: &Object) -> Self {
+        let mut review = Self::new(request, row, object);
+        for field in ["object", "oldObject"] {
+            if row.custom().is_none()
+                && let Some(Value::Object(object)) = review.request.get_mut(field)
+            {
+                add_served_keys(object);
+            }
+        }
+        review
     }
 
     /// Which question this is, asked of a webhook in one round.

@@ -380,3 +380,15 @@ async fn responses_are_budgeted_singly_and_together() {
         assert!(error.message.contains(message), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_webhook_sees_null_keys_and_can_remove_them() {
+    let world = World1::start(|_, _| Ok(patch(json!([{"op": "remove", "path": "/eventTime"}])))).await;
+    let rules = json!([{"operations": ["*"], "apiGroups": [""], "apiVersions": ["*"], "resources": ["events"]}]);
+    world.register(MUTATING, "m", &[("a", json!({"rules": rules}))]).await;
+    let target = world.pipeline.target("events", "default", "").expect("served");
+    let event = json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "e"}});
+    let written = world.pipeline.create(&Cluster::context(), &target, parse(event)).await.expect("created");
+    assert_eq!(world.review(0)["object"].get("lastTimestamp"), Some(&Value::Null));
+    assert_eq!(written.record.object().get(&["lastTimestamp"]), None);
+}
