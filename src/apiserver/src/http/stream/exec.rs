@@ -3,6 +3,7 @@
 //! error channel.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,12 +11,15 @@ use std::time::Duration;
 use barque_api::StatusError;
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::maybe_done;
 use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::container::{ExecRequest, FromContainer, FromProcess, ToContainer, final_status, final_text};
+use super::closing::Out;
+use super::container::{ExecRequest, FromContainer, ToContainer, final_status, final_text};
 use super::spdy::{self, Event};
-use super::websocket::{self, Message};
-use super::wire::{Channels, Gone, Io, Lane, Out, close, resize};
+use super::websocket;
+use super::wire::{Channels, Io, Lane, next_data, resize};
 use crate::http::NodeProxy;
 
 /// Input that waits for the agent, in messages.
@@ -25,6 +29,8 @@ const STREAMS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Output between unsolicited pongs. kubectl gives up after a minute without a pong, and
 /// the replies to a slow reader's pings wait behind all buffered output.
 const PONG_BYTES: usize = 64 << 10;
+/// Time between them while there may be input: pings wait behind what a slow process has not read.
+const PONG_PERIOD: Duration = Duration::from_secs(30);
 
 /// A process to be run, and where.
 pub(super) struct Job {
@@ -33,29 +39,68 @@ pub(super) struct Job {
     pub request: ExecRequest,
 }
 
-impl Job {
-    async fn start(self, input: mpsc::Receiver<ToContainer>) -> Result<FromProcess, StatusError> {
-        self.proxy.exec(&self.node, self.request, input).await
+/// The client's end of a process's input. Dropping it ends the input.
+struct Input {
+    sender: Option<mpsc::Sender<ToContainer>>,
+    /// Detaches from the process when dropped, unless there is data to deliver.
+    detach: Option<DropGuard>,
+}
+
+impl Input {
+    async fn send(&mut self, message: Option<ToContainer>) {
+        let (Some(message), Some(sender)) = (message, &self.sender) else { return };
+        if matches!(&message, ToContainer::Stdin(bytes) if !bytes.is_empty())
+            && let Some(detach) = self.detach.take()
+        {
+            detach.disarm();
+        }
+        let ends = message == ToContainer::EndOfInput;
+        // A process that is gone says so by itself.
+        let _ = sender.send(message).await;
+        if ends {
+            self.sender = None;
+        }
     }
 }
 
-/// Passes output on; gives how the process ended. `Gone` if the client is.
-async fn output<F, Fut>(job: Job, input: mpsc::Receiver<ToContainer>, send: F) -> Result<Result<i32, StatusError>, Gone>
-where
-    F: Fn(Lane, Bytes) -> Fut,
-    Fut: Future<Output = Result<(), Gone>>,
-{
-    let mut stream = match job.start(input).await {
-        Ok(stream) => stream,
-        Err(error) => return Ok(Err(error)),
-    };
-    loop {
-        match stream.next().await {
-            Some(Ok(FromContainer::Stdout(bytes))) => send(Lane::Stdout, bytes).await?,
-            Some(Ok(FromContainer::Stderr(bytes))) => send(Lane::Stderr, bytes).await?,
-            Some(Ok(FromContainer::Exited(code))) => return Ok(Ok(code)),
-            Some(Err(error)) => return Ok(Err(error)),
-            None => return Ok(Err(StatusError::internal("the agent disconnected before the command finished"))),
+/// A job with the other end of its [`Input`].
+struct Process {
+    job: Job,
+    input: mpsc::Receiver<ToContainer>,
+    detached: CancellationToken,
+}
+
+impl Process {
+    fn with_input(job: Job) -> (Self, Input) {
+        let (sender, input) = mpsc::channel(MAX_INPUT);
+        let detached = CancellationToken::new();
+        let detach = Some(detached.clone().drop_guard());
+        (Self { job, input, detached }, Input { sender: Some(sender), detach })
+    }
+
+    /// Starts it and passes its output on. Returns how it ended, or `None` after a detach.
+    async fn run<F, Fut>(self, send: F) -> Option<Result<i32, StatusError>>
+    where
+        F: Fn(Lane, Bytes) -> Fut,
+        Fut: Future<Output = ()>,
+    {
+        let Self { job, input, detached } = self;
+        let mut stream = match job.proxy.exec(&job.node, job.request, input).await {
+            Ok(stream) => stream,
+            Err(error) => return Some(Err(error)),
+        };
+        loop {
+            let next = tokio::select! {
+                next = stream.next() => next,
+                () = detached.cancelled() => return None,
+            };
+            match next {
+                Some(Ok(FromContainer::Stdout(bytes))) => send(Lane::Stdout, bytes).await,
+                Some(Ok(FromContainer::Stderr(bytes))) => send(Lane::Stderr, bytes).await,
+                Some(Ok(FromContainer::Exited(code))) => return Some(Ok(code)),
+                Some(Err(error)) => return Some(Err(error)),
+                None => return Some(Err(StatusError::internal("the agent disconnected before the command finished"))),
+            }
         }
     }
 }
@@ -63,9 +108,8 @@ where
 /// Serves a client that speaks WebSocket.
 pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Job) {
     let (reader, writer) = tokio::io::split(socket);
-    let (out, writing) = Out::start(writer);
-    let mut reader = websocket::Reader::new(reader).await;
-    let (input, received) = mpsc::channel(MAX_INPUT);
+    let (out, closer) = Out::start(writer);
+    let mut reader = websocket::Reader::with_channels(reader);
     // Tells the client that the connection stands.
     let first = if job.request.stdout {
         Lane::Stdout
@@ -74,60 +118,46 @@ pub(super) async fn over_websocket<S: Io>(socket: S, channels: Channels, job: Jo
     } else {
         Lane::Error
     };
-    if out.send(channels.frame(first as u8, &[])).await.is_err() {
-        return;
-    }
-    let ended = {
-        let reading = async {
-            let mut input = Some(input);
-            loop {
-                match reader.next().await {
-                    Ok(Message::Data(bytes)) => {
-                        let message = channels.input(&bytes);
-                        let ends = message == Some(ToContainer::EndOfInput);
-                        if let (Some(message), Some(sender)) = (message, &input) {
-                            // A process that is gone says so by itself.
-                            let _ = sender.send(message).await;
-                        }
-                        if ends {
-                            input = None;
-                        }
-                    }
-                    Ok(Message::Ping(bytes)) => {
-                        if out.send(websocket::pong(&bytes)).await.is_err() {
-                            return;
-                        }
-                    }
-                    Ok(Message::Pong) => {}
-                    Ok(Message::Close) | Err(_) => return,
-                }
-            }
-        };
-        let sent = AtomicUsize::new(0);
-        let send = |lane: Lane, bytes: Bytes| {
-            let frame = channels.frame(lane as u8, &bytes);
-            let out = &out;
-            let before = sent.fetch_add(frame.len(), Ordering::Relaxed);
-            async move {
-                if before % PONG_BYTES + frame.len() >= PONG_BYTES {
-                    out.send(websocket::pong(&[])).await?;
-                }
-                out.send(frame).await
-            }
-        };
-        tokio::select! {
-            ended = output(job, received, send) => ended,
-            () = reading => Err(Gone),
+    out.send(channels.frame(first as u8, &[])).await;
+    // Older clients end their input by closing, and a pong would make their kernel drop what it has not sent.
+    let needs_pongs = job.request.stdin && channels.version >= 5;
+    let pongs = async {
+        loop {
+            tokio::time::sleep(PONG_PERIOD).await;
+            out.send(websocket::pong(&[])).await;
         }
     };
-    let Ok(end) = ended else { return };
-    let last = if channels.version >= 4 { final_status(&end).to_string() } else { final_text(&end) };
-    if !last.is_empty() && out.send(channels.frame(Lane::Error as u8, last.as_bytes())).await.is_err() {
-        return;
+    let (process, mut input) = Process::with_input(job);
+    let sent = AtomicUsize::new(0);
+    let send = |lane: Lane, bytes: Bytes| {
+        let frame = channels.frame(lane as u8, &bytes);
+        let out = &out;
+        let before = sent.fetch_add(frame.len(), Ordering::Relaxed);
+        async move {
+            if before % PONG_BYTES + frame.len() >= PONG_BYTES {
+                out.send(websocket::pong(&[])).await;
+            }
+            out.send(frame).await;
+        }
+    };
+    let mut work = pin!(maybe_done(async {
+        let Some(end) = process.run(send).await else { return };
+        let last = if channels.version >= 4 { final_status(&end).to_string() } else { final_text(&end) };
+        if !last.is_empty() {
+            out.send(channels.frame(Lane::Error as u8, last.as_bytes())).await;
+        }
+    }));
+    let reading = async {
+        while let Some(bytes) = next_data(&mut reader, &out).await {
+            input.send(channels.input(&bytes)).await;
+        }
+    };
+    tokio::select! {
+        () = out.exchange(work.as_mut(), reading) => {}
+        () = pongs, if needs_pongs => {}
     }
-    if out.send(websocket::normal_closure()).await.is_ok() {
-        close(out, writing, reader.into_inner()).await;
-    }
+    drop(input);
+    closer.close_after(work, reader.close_frame(), reader.into_inner()).await;
 }
 
 /// Which streams the client has to open.
@@ -158,12 +188,11 @@ fn lane_of(headers: &spdy::Headers) -> Option<Lane> {
 /// Serves a client that speaks SPDY, in a version of the stream protocol.
 pub(super) async fn over_spdy<S: Io>(socket: S, version: u8, job: Job) {
     let (reader, writer) = tokio::io::split(socket);
-    let (out, writing) = Out::start(writer);
+    let (out, closer) = Out::start(writer);
     let mut reader = spdy::Reader::new(reader);
     let mut frames = spdy::Writer::default();
     let mut missing = expected(&job.request, version);
     let mut lanes: HashMap<Lane, u32> = HashMap::new();
-    let (input, received) = mpsc::channel(MAX_INPUT);
     let mut early = Vec::new();
     let opening = async {
         while !missing.is_empty() {
@@ -171,89 +200,73 @@ pub(super) async fn over_spdy<S: Io>(socket: S, version: u8, job: Job) {
                 Ok(Event::Opened { stream, headers }) => {
                     let lane = lane_of(&headers).filter(|lane| !lanes.contains_key(lane));
                     let Some(lane) = lane else {
-                        out.send(spdy::reset(stream)).await?;
+                        out.send(spdy::reset(stream)).await;
                         continue;
                     };
-                    out.send(frames.accept(stream)).await?;
+                    out.send(frames.accept(stream)).await;
                     lanes.insert(lane, stream);
                     missing.retain(|other| *other != lane);
                 }
-                Ok(Event::Ping(frame)) => out.send(frame).await?,
-                Ok(Event::Gone) | Err(_) => return Err(Gone),
+                Ok(Event::Ping(frame)) => out.send(frame).await,
+                Ok(Event::Gone) | Err(_) => return false,
                 // Input may come before the last stream is open.
                 Ok(event) if early.len() < MAX_INPUT => early.push(event),
-                Ok(_) => return Err(Gone),
+                Ok(_) => return false,
             }
         }
-        Ok(())
+        true
     };
-    if !matches!(tokio::time::timeout(STREAMS_TIMEOUT, opening).await, Ok(Ok(()))) {
+    let is_open = matches!(tokio::time::timeout(STREAMS_TIMEOUT, opening).await, Ok(true));
+    let go_away = spdy::go_away(lanes.values().copied().max().unwrap_or_default());
+    if !is_open {
+        closer.close(go_away, reader.into_inner()).await;
         return;
     }
-    let ended = {
-        let reading = async {
-            let mut input = Some(input);
-            let mut early = early.into_iter();
-            loop {
-                let event = match early.next() {
-                    Some(event) => Ok(event),
-                    None => reader.next().await,
-                };
-                let is = |stream: u32, lane: Lane| lanes.get(&lane) == Some(&stream);
-                let message = match event {
-                    Ok(Event::Data { stream, bytes }) if is(stream, Lane::Stdin) => Some(ToContainer::Stdin(bytes)),
-                    Ok(Event::Data { stream, bytes }) if is(stream, Lane::Resize) => resize(&bytes),
-                    Ok(Event::Finished { stream } | Event::Reset { stream }) if is(stream, Lane::Stdin) => {
-                        Some(ToContainer::EndOfInput)
-                    }
-                    Ok(Event::Ping(frame)) => match out.send(frame).await {
-                        Ok(()) => None,
-                        Err(Gone) => return,
-                    },
-                    Ok(Event::Opened { stream, .. }) => match out.send(spdy::reset(stream)).await {
-                        Ok(()) => None,
-                        Err(Gone) => return,
-                    },
-                    Ok(Event::Gone) | Err(_) => return,
-                    Ok(_) => None,
-                };
-                let ends = message == Some(ToContainer::EndOfInput);
-                if let (Some(message), Some(sender)) = (message, &input) {
-                    // A process that is gone says so by itself.
-                    let _ = sender.send(message).await;
-                }
-                if ends {
-                    input = None;
-                }
+    let (process, mut input) = Process::with_input(job);
+    let send = |lane: Lane, bytes: Bytes| {
+        let stream = lanes.get(&lane).copied();
+        let out = &out;
+        async move {
+            if let Some(stream) = stream {
+                out.send(spdy::data(stream, &bytes)).await;
             }
-        };
-        let send = |lane: Lane, bytes: Bytes| {
-            let stream = lanes.get(&lane).copied();
-            let out = &out;
-            async move {
-                match stream {
-                    Some(stream) => out.send(spdy::data(stream, &bytes)).await,
-                    None => Ok(()),
-                }
-            }
-        };
-        tokio::select! {
-            ended = output(job, received, send) => ended,
-            () = reading => Err(Gone),
         }
     };
-    let Ok(end) = ended else { return };
-    let last = if version >= 4 { final_status(&end).to_string() } else { final_text(&end) };
-    let error = lanes.get(&Lane::Error).copied().unwrap_or_default();
-    let mut closing = vec![spdy::data(error, last.as_bytes()), spdy::finish(error)];
-    for lane in [Lane::Stdout, Lane::Stderr] {
-        closing.extend(lanes.get(&lane).map(|stream| spdy::finish(*stream)));
-    }
-    closing.push(spdy::go_away(lanes.values().copied().max().unwrap_or_default()));
-    for frame in closing {
-        if out.send(frame).await.is_err() {
-            return;
+    let mut work = pin!(maybe_done(async {
+        let Some(end) = process.run(send).await else { return };
+        let last = if version >= 4 { final_status(&end).to_string() } else { final_text(&end) };
+        let error = lanes.get(&Lane::Error).copied().unwrap_or_default();
+        out.send(spdy::data(error, last.as_bytes())).await;
+        for lane in [Lane::Error, Lane::Stdout, Lane::Stderr] {
+            if let Some(stream) = lanes.get(&lane) {
+                out.send(spdy::finish(*stream)).await;
+            }
         }
-    }
-    close(out, writing, reader.into_inner()).await;
+    }));
+    let reading = async {
+        let mut early = early.into_iter();
+        loop {
+            let event = match early.next() {
+                Some(event) => Ok(event),
+                None => reader.next().await,
+            };
+            let is = |stream: u32, lane: Lane| lanes.get(&lane) == Some(&stream);
+            match event {
+                Ok(Event::Data { stream, bytes }) if is(stream, Lane::Stdin) => {
+                    input.send(Some(ToContainer::Stdin(bytes))).await;
+                }
+                Ok(Event::Data { stream, bytes }) if is(stream, Lane::Resize) => input.send(resize(&bytes)).await,
+                Ok(Event::Finished { stream } | Event::Reset { stream }) if is(stream, Lane::Stdin) => {
+                    input.send(Some(ToContainer::EndOfInput)).await;
+                }
+                Ok(Event::Ping(frame)) => out.send(frame).await,
+                Ok(Event::Opened { stream, .. }) => out.send(spdy::reset(stream)).await,
+                Ok(Event::Gone) | Err(_) => break,
+                Ok(_) => {}
+            }
+        }
+    };
+    out.exchange(work.as_mut(), reading).await;
+    drop(input);
+    closer.close_after(work, go_away, reader.into_inner()).await;
 }

@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::debug;
 
+use super::closing::copy_both_ways;
 use crate::http::metrics::StreamPermit;
 use crate::outbound::{Destination, Outbound, OutboundError};
 
@@ -138,9 +139,7 @@ async fn splice(client: OnUpgrade, server: OnUpgrade, lease: Lease) {
     let Lease { permit, stopping } = lease;
     let copying = async {
         let (client, server) = tokio::try_join!(client, server)?;
-        let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
-        // A side that breaks off ends the stream; nobody else needs to know.
-        let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+        copy_both_ways(TokioIo::new(client), TokioIo::new(server)).await;
         Ok::<_, hyper::Error>(())
     };
     tokio::select! {

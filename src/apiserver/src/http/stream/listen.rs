@@ -13,9 +13,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tracing::debug;
 
+use super::closing::Out;
 use super::forward::Upgradable;
-use super::websocket::{self, Message};
-use super::wire::{Gone, Io, Out, close};
+use super::websocket;
+use super::wire::{Io, next_data};
 use crate::auth::{Attributes, WEBSOCKET_TOKEN};
 use crate::http::negotiate::Format;
 
@@ -116,47 +117,32 @@ fn message(framing: Framing, protobuf: bool, piece: &[u8]) -> Bytes {
 /// Sends everything until one side ends.
 async fn talk<S: Io>(socket: S, mut body: Body, framing: Framing, protobuf: bool) {
     let (reader, writer) = tokio::io::split(socket);
-    let (out, writing) = Out::start(writer);
-    let mut reader = websocket::Reader::new(reader).await;
-    let whole = {
-        let telling = async {
-            if framing != Framing::Event {
-                // Tells the client that the connection stands, before the
-                // container has written anything.
-                out.send(message(framing, false, b"")).await?;
+    let (out, closer) = Out::start(writer);
+    let mut reader = websocket::Reader::new(reader);
+    let mut has_failed = false;
+    let telling = async {
+        if framing != Framing::Event {
+            // Tells the client that the connection stands, before the
+            // container has written anything.
+            out.send(message(framing, false, b"")).await;
+        }
+        while let Some(frame) = body.frame().await {
+            let Ok(frame) = frame else {
+                has_failed = true;
+                break;
+            };
+            if let Ok(piece) = frame.into_data() {
+                out.send(message(framing, protobuf, &piece)).await;
             }
-            while let Some(frame) = body.frame().await {
-                let Ok(frame) = frame else { return Err(Gone) };
-                if let Ok(piece) = frame.into_data() {
-                    out.send(message(framing, protobuf, &piece)).await?;
-                }
-            }
-            Ok(())
-        };
-        let listening = async {
-            loop {
-                match reader.next().await {
-                    Ok(Message::Ping(bytes)) => {
-                        if out.send(websocket::pong(&bytes)).await.is_err() {
-                            return;
-                        }
-                    }
-                    // Nothing that the client says means anything here.
-                    Ok(Message::Data(_) | Message::Pong) => {}
-                    Ok(Message::Close) | Err(_) => return,
-                }
-            }
-        };
-        tokio::select! {
-            told = telling => told.is_ok(),
-            () = listening => false,
         }
     };
+    // Nothing that the client says means anything here.
+    let listening = async { while next_data(&mut reader, &out).await.is_some() {} };
+    out.exchange(telling, listening).await;
     // What is waiting to be sent no longer needs its source.
     drop(body);
-    if whole && out.send(websocket::normal_closure()).await.is_ok() {
-        close(out, writing, reader.into_inner()).await;
-    }
+    let last = if has_failed { websocket::internal_error() } else { reader.close_frame() };
+    closer.close(last, reader.into_inner()).await;
 }
 
 #[cfg(test)]
@@ -209,6 +195,19 @@ mod tests {
         assert_eq!(&heard, b"\x81\x02{}");
         far.write_all(&websocket::masked(true, 8, b"")).await.expect("sent");
         source.closed().await;
+        far.read_exact(&mut heard).await.expect("the close is answered");
+        assert_eq!(&heard, b"\x88\x02\x03\xe8");
+        drop(far);
         talking.await.expect("it ends");
+    }
+
+    #[tokio::test]
+    async fn a_failed_source_closes_with_an_error_after_its_output() {
+        let pieces = [Ok(Bytes::from_static(b"{}")), Err(std::io::Error::other("cut"))];
+        let (near, mut far) = tokio::io::duplex(1024);
+        tokio::spawn(talk(near, Body::from_stream(futures::stream::iter(pieces)), Framing::Event, false));
+        let mut heard = Vec::new();
+        far.read_to_end(&mut heard).await.expect("messages");
+        assert_eq!(heard, b"\x81\x02{}\x88\x02\x03\xf3");
     }
 }

@@ -3,6 +3,7 @@
 //! extension API server. Their bodies are not read here; they pass through.
 
 mod aggregated;
+mod closing;
 mod connect;
 mod container;
 mod exec;
@@ -60,7 +61,7 @@ pub(super) async fn read_spdy(bytes: &[u8]) -> usize {
 /// Reads all WebSocket messages in some bytes, and what they mean as channels
 /// of a container; how many there are.
 pub(super) async fn read_websocket(bytes: &[u8]) -> usize {
-    let mut reader = websocket::Reader::new(bytes).await;
+    let mut reader = websocket::Reader::with_channels(bytes);
     let mut count = 0;
     while let Ok(message) = reader.next().await {
         match message {

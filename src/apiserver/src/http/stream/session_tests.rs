@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::container::{ExecRequest, FromContainer, FromPort, FromProcess, PortRequest, ToContainer, not_offered};
@@ -324,4 +324,157 @@ async fn ports_are_forwarded_over_channels() {
     let got = messages(&wire);
     let firsts: Vec<Vec<u8>> = got[..4].iter().map(|(_, payload)| payload.clone()).collect();
     assert!(firsts.contains(&vec![0, 80, 0]) && firsts.contains(&vec![1, 80, 0]), "{got:?}");
+}
+
+/// An agent whose command and ports start when told to, and count their input at its end.
+#[derive(Default)]
+struct Sink {
+    start: Notify,
+    stored: Mutex<Option<usize>>,
+}
+
+impl NodeProxy for Sink {
+    fn logs(&self, node: &str, _: LogRequest) -> BoxFuture<'_, Result<LogStream, StatusError>> {
+        let error = not_offered(node, "logs");
+        Box::pin(async move { Err(error) })
+    }
+
+    fn exec(
+        &self,
+        _: &str,
+        _: ExecRequest,
+        mut input: mpsc::Receiver<ToContainer>,
+    ) -> BoxFuture<'_, Result<FromProcess, StatusError>> {
+        Box::pin(async move {
+            self.start.notified().await;
+            let mut total = 0;
+            while let Some(ToContainer::Stdin(bytes)) = input.recv().await {
+                assert!(bytes.len() < 4 << 20, "it fits into a gRPC message");
+                total += bytes.len();
+            }
+            *self.stored.lock() = Some(total);
+            Ok(futures::stream::iter([Ok(FromContainer::Exited(0))]).boxed())
+        })
+    }
+
+    fn port_forward(
+        &self,
+        _: &str,
+        _: PortRequest,
+        mut input: mpsc::Receiver<Bytes>,
+    ) -> BoxFuture<'_, Result<FromPort, StatusError>> {
+        Box::pin(async move {
+            self.start.notified().await;
+            let mut total = 0;
+            while let Some(bytes) = input.recv().await {
+                total += bytes.len();
+            }
+            *self.stored.lock() = Some(total);
+            Ok(futures::stream::empty().boxed())
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Protocol {
+    Exec,
+    ExecBase64,
+    ExecSpdy,
+    Port,
+    PortSpdy,
+    PortTunnel,
+}
+
+const PROTOCOLS: [Protocol; 6] = [
+    Protocol::Exec,
+    Protocol::ExecBase64,
+    Protocol::ExecSpdy,
+    Protocol::Port,
+    Protocol::PortSpdy,
+    Protocol::PortTunnel,
+];
+
+/// Sends `size` bytes, a multiple of 3, in one frame, and closes the stream.
+async fn upload(protocol: Protocol, size: usize, agent: &Arc<Sink>) -> (DuplexStream, tokio::task::JoinHandle<()>) {
+    let (mut client, server) = tokio::io::duplex(1 << 16);
+    let request = ExecRequest { stdin: true, ..ExecRequest::default() };
+    let command = exec::Job { proxy: Arc::clone(agent) as _, node: "n".to_owned(), request };
+    let port = portforward::Job { proxy: Arc::clone(agent) as _, ..port_job() };
+    let channels = Channels { version: 4, base64: matches!(protocol, Protocol::ExecBase64) };
+    let message = |opcode: u8, payload: &[u8]| [masked(true, opcode, payload), masked(true, 8, b"")].concat();
+    let frames = |kind: &str| {
+        let mut frames = Client::default();
+        let mut sent = frames.open(1, &[("streamtype", "error"), ("port", "80")]).to_vec();
+        sent.extend_from_slice(&frames.open(3, &[("streamtype", kind), ("port", "80")]));
+        // The flag FIN applies to the end of the frame.
+        sent.extend_from_slice(&[0, 0, 0, 3, 1]);
+        sent.extend_from_slice(&(size as u32).to_be_bytes()[1..]);
+        [sent, vec![0; size], spdy::go_away(0).to_vec()].concat()
+    };
+    let sent = match protocol {
+        Protocol::Exec | Protocol::Port => message(2, &vec![0; size + 1]),
+        Protocol::ExecBase64 => message(1, &vec![b'0'; size / 3 * 4 + 1]),
+        Protocol::ExecSpdy => frames("stdin"),
+        Protocol::PortSpdy => frames("data"),
+        Protocol::PortTunnel => message(2, &frames("data")),
+    };
+    let session = match protocol {
+        Protocol::Exec | Protocol::ExecBase64 => tokio::spawn(exec::over_websocket(server, channels, command)),
+        Protocol::ExecSpdy => tokio::spawn(exec::over_spdy(server, 4, command)),
+        Protocol::Port => tokio::spawn(portforward::over_websocket(server, channels, vec![80], port)),
+        Protocol::PortSpdy => tokio::spawn(portforward::over_spdy(server, port)),
+        Protocol::PortTunnel => tokio::spawn(portforward::over_spdy(tunnel(server), port)),
+    };
+    client.write_all(&sent).await.expect("written");
+    (client, session)
+}
+
+async fn expect_close(protocol: Protocol, client: &mut DuplexStream) {
+    let is_spdy = matches!(protocol, Protocol::ExecSpdy | Protocol::PortSpdy);
+    let last = if is_spdy { spdy::go_away(3) } else { Bytes::from_static(b"\x88\x02\x03\xe8") };
+    assert!(rest(client).await.ends_with(&last), "{protocol:?}");
+}
+
+#[tokio::test]
+async fn a_large_frame_has_arrived_when_the_close_is_answered() {
+    for protocol in PROTOCOLS {
+        let agent = Arc::new(Sink::default());
+        agent.start.notify_one();
+        let (mut client, _) = upload(protocol, 9 << 20, &agent).await;
+        expect_close(protocol, &mut client).await;
+        assert_eq!(*agent.stored.lock(), Some(9 << 20), "{protocol:?}");
+    }
+}
+
+#[tokio::test]
+async fn input_reaches_a_process_that_starts_after_the_client_has_left() {
+    let check = |protocol: Protocol, waits_for_close: bool| async move {
+        let agent = Arc::new(Sink::default());
+        let (mut client, session) = upload(protocol, 6, &agent).await;
+        if waits_for_close {
+            expect_close(protocol, &mut client).await;
+        }
+        drop(client);
+        agent.start.notify_one();
+        tokio::time::timeout(SOON, session).await.expect("ends").expect("well");
+        assert_eq!(*agent.stored.lock(), Some(6), "{protocol:?}");
+    };
+    futures::future::join_all(PROTOCOLS.into_iter().flat_map(|it| [check(it, true), check(it, false)])).await;
+}
+
+#[tokio::test]
+async fn the_end_of_one_forwarded_connection_does_not_tear_a_frame_of_another() {
+    let (mut client, server) = tokio::io::duplex(1 << 16);
+    tokio::spawn(portforward::over_spdy(server, port_job()));
+    let sent = connections();
+    let (first, second) = sent.split_at(sent.len() - 10);
+    client.write_all(first).await.expect("written");
+    let mut wire = Vec::new();
+    while streams(&whole(&wire)).1 != [5, 7] {
+        assert!(client.read_buf(&mut wire).await.expect("reads") > 0, "ended early");
+    }
+    client.write_all(second).await.expect("written");
+    client.shutdown().await.expect("closed");
+    wire.extend(rest(&mut client).await);
+    check_connections(&wire);
 }

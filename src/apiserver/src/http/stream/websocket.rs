@@ -1,30 +1,30 @@
 //! The server's side of WebSocket (RFC 6455), over tungstenite. No extensions are offered.
 //!
-//! tungstenite decodes and encodes frames, but does not write to the connection.
+//! tungstenite only decodes and encodes frame headers: its reader holds a whole message in
+//! memory, and clients upload a file as one message.
 //! Every frame, pongs included, goes through the bounded queue that SPDY uses too, so a
 //! client that pings without reading meets backpressure instead of growing a buffer.
 
+use std::io::Cursor;
+
 use axum::body::Body;
 use barque_api::StatusError;
-use bytes::Bytes;
-use futures::StreamExt;
+use bytes::{Buf, Bytes, BytesMut};
 use http::header::{
     CONNECTION, HeaderMap, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::{Response, StatusCode};
-use tokio::io::{AsyncRead, Join, Sink};
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{Error, Message as Decoded};
 
-/// Longest incoming message or frame.
-const MAX_MESSAGE_BYTES: usize = 8 << 20;
-/// Allocated for every connection, even an idle watch. The default is 128 KiB.
+/// Longer messages are passed on in pieces. A multiple of 4, so that each piece of base64 decodes.
+const PIECE_BYTES: usize = 64 << 10;
+/// Longest payload of a control frame (RFC 6455, 5.5).
+const MAX_CONTROL_BYTES: usize = 125;
+/// Allocated for every connection, even an idle watch.
 const READ_BUFFER_BYTES: usize = 8 << 10;
 
 /// The subprotocols that a client offers, in its order; `None` if it does not
@@ -62,7 +62,7 @@ pub(super) fn accept(headers: &HeaderMap, protocol: &str) -> Result<Response<Bod
 /// What the client sends.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// Text or binary.
+    /// Text or binary: a message, or a piece of a long one.
     Data(Bytes),
     /// To be answered with the same bytes.
     Ping(Bytes),
@@ -85,9 +85,13 @@ pub(super) fn pong(payload: &[u8]) -> Bytes {
     encode(OpCode::Control(Control::Pong), payload)
 }
 
-/// A close frame with status code 1000.
-pub(super) fn normal_closure() -> Bytes {
-    encode(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes())
+/// The close frame of a stream whose source has failed.
+pub(super) fn internal_error() -> Bytes {
+    close(CloseCode::Error)
+}
+
+fn close(code: CloseCode) -> Bytes {
+    encode(OpCode::Control(Control::Close), &u16::from(code).to_be_bytes())
 }
 
 fn encode(opcode: OpCode, payload: &[u8]) -> Bytes {
@@ -99,36 +103,174 @@ fn encode(opcode: OpCode, payload: &[u8]) -> Bytes {
     Bytes::from(frame)
 }
 
-/// Reads messages. tungstenite's automatic replies are discarded: the caller
-/// queues its own pongs and close frame.
-pub(super) struct Reader<R>(WebSocketStream<Join<R, Sink>>);
+/// The part of a frame that has not been read yet.
+struct Payload {
+    opcode: OpCode,
+    is_final: bool,
+    /// Rotated, so that it starts at the next byte.
+    mask: [u8; 4],
+    remaining: u64,
+}
+
+impl Payload {
+    /// Takes up to `limit` of its bytes from the buffer, and unmasks them.
+    fn take(&mut self, buffer: &mut BytesMut, limit: usize) -> BytesMut {
+        let length = self.remaining.min(buffer.len().min(limit) as u64);
+        let mut bytes = buffer.split_to(length as usize);
+        let (words, rest) = bytes.as_chunks_mut::<4>();
+        let mask = u32::from_ne_bytes(self.mask);
+        for word in words {
+            *word = (u32::from_ne_bytes(*word) ^ mask).to_ne_bytes();
+        }
+        for byte in rest {
+            *byte ^= self.mask[0];
+            self.mask.rotate_left(1);
+        }
+        self.remaining -= length;
+        bytes
+    }
+}
+
+/// Reads messages of any size in bounded memory. The caller sends pongs and the close frame.
+pub(super) struct Reader<R> {
+    inner: R,
+    buffer: BytesMut,
+    frame: Option<Payload>,
+    /// The type of the message that is being read.
+    message: Option<Data>,
+    piece: Vec<u8>,
+    /// How many of a message's first bytes start each of its pieces.
+    prefix: usize,
+    /// The start of a character whose other bytes have not arrived.
+    partial_character: Vec<u8>,
+    close_code: CloseCode,
+}
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(super) async fn new(inner: R) -> Self {
-        let config = WebSocketConfig::default()
-            .read_buffer_size(READ_BUFFER_BYTES)
-            .max_message_size(Some(MAX_MESSAGE_BYTES))
-            .max_frame_size(Some(MAX_MESSAGE_BYTES));
-        let read_only = tokio::io::join(inner, tokio::io::sink());
-        Self(WebSocketStream::from_raw_socket(read_only, Role::Server, Some(config)).await)
+    pub(super) fn new(inner: R) -> Self {
+        Self {
+            inner,
+            buffer: BytesMut::new(),
+            frame: None,
+            message: None,
+            piece: Vec::new(),
+            prefix: 0,
+            partial_character: Vec::new(),
+            close_code: CloseCode::Normal,
+        }
+    }
+
+    /// For messages whose first byte names a channel. Every piece starts with it.
+    pub(super) fn with_channels(inner: R) -> Self {
+        Self { prefix: 1, ..Self::new(inner) }
     }
 
     /// The underlying connection. Buffered input is dropped.
     pub(super) fn into_inner(self) -> R {
-        self.0.into_inner().into_inner().0
+        self.inner
+    }
+
+    /// Our close frame. It echoes the client's code, or says what was wrong with its input.
+    pub(super) fn close_frame(&self) -> Bytes {
+        close(self.close_code)
     }
 
     /// The next message; `Close` at the end of the connection. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Message, Error> {
-        match self.0.next().await {
-            Some(Ok(Decoded::Ping(payload))) => Ok(Message::Ping(payload)),
-            Some(Ok(Decoded::Pong(_))) => Ok(Message::Pong),
-            Some(Ok(Decoded::Close(_)) | Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => {
+    pub(super) async fn next(&mut self) -> Result<Message, CloseCode> {
+        loop {
+            if let Some(message) = self.decode().inspect_err(|code| self.close_code = *code)? {
+                return Ok(message);
+            }
+            self.buffer.reserve(READ_BUFFER_BYTES);
+            if !matches!(self.inner.read_buf(&mut self.buffer).await, Ok(1..)) {
+                return Ok(Message::Close);
+            }
+        }
+    }
+
+    /// `None` if that takes more input.
+    fn decode(&mut self) -> Result<Option<Message>, CloseCode> {
+        loop {
+            if self.frame.is_none() {
+                self.frame = self.header()?;
+            }
+            let Some(frame) = &mut self.frame else { return Ok(None) };
+            if let OpCode::Control(control) = frame.opcode {
+                if frame.remaining > self.buffer.len() as u64 {
+                    return Ok(None);
+                }
+                let payload = frame.take(&mut self.buffer, MAX_CONTROL_BYTES).freeze();
+                self.frame = None;
+                return self.control(control, payload).map(Some);
+            }
+            let room = self.prefix + PIECE_BYTES - self.piece.len();
+            let bytes = frame.take(&mut self.buffer, room);
+            let ends_frame = frame.remaining == 0;
+            let ends_message = ends_frame && frame.is_final;
+            if self.message == Some(Data::Text) {
+                self.check_text(&bytes, ends_message)?;
+            }
+            self.piece.extend_from_slice(&bytes);
+            if ends_frame {
+                self.frame = None;
+            }
+            if ends_message {
+                self.message = None;
+                return Ok(Some(Message::Data(std::mem::take(&mut self.piece).into())));
+            }
+            if bytes.len() == room {
+                let next = self.piece[..self.prefix].to_vec();
+                return Ok(Some(Message::Data(std::mem::replace(&mut self.piece, next).into())));
+            }
+            if !ends_frame {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn header(&mut self) -> Result<Option<Payload>, CloseCode> {
+        let mut cursor = Cursor::new(&self.buffer[..]);
+        let parsed = FrameHeader::parse(&mut cursor).map_err(|_| CloseCode::Protocol)?;
+        let Some((header, remaining)) = parsed else { return Ok(None) };
+        let consumed = cursor.position() as usize;
+        self.buffer.advance(consumed);
+        let FrameHeader { is_final, rsv1: false, rsv2: false, rsv3: false, opcode, mask: Some(mask) } = header else {
+            return Err(CloseCode::Protocol);
+        };
+        let is_expected = match opcode {
+            OpCode::Control(_) => is_final && remaining <= MAX_CONTROL_BYTES as u64,
+            OpCode::Data(Data::Continue) => self.message.is_some(),
+            OpCode::Data(kind) => self.message.replace(kind).is_none(),
+        };
+        if !is_expected || i64::try_from(remaining).is_err() {
+            return Err(CloseCode::Protocol);
+        }
+        Ok(Some(Payload { opcode, is_final, mask, remaining }))
+    }
+
+    fn control(&mut self, control: Control, payload: Bytes) -> Result<Message, CloseCode> {
+        match control {
+            Control::Ping => Ok(Message::Ping(payload)),
+            Control::Pong => Ok(Message::Pong),
+            Control::Close if payload.is_empty() => Ok(Message::Close),
+            Control::Close => {
+                let code = payload.first_chunk::<2>().map(|code| CloseCode::from(u16::from_be_bytes(*code)));
+                self.close_code = code.filter(|code| code.is_allowed()).ok_or(CloseCode::Protocol)?;
                 Ok(Message::Close)
             }
-            Some(Ok(data)) => Ok(Message::Data(data.into_data())),
-            Some(Err(error)) => Err(error),
+            Control::Reserved(_) => Err(CloseCode::Protocol),
         }
+    }
+
+    fn check_text(&mut self, bytes: &[u8], is_last: bool) -> Result<(), CloseCode> {
+        self.partial_character.extend_from_slice(bytes);
+        let valid = match std::str::from_utf8(&self.partial_character) {
+            Ok(text) => text.len(),
+            Err(error) if error.error_len().is_none() && !is_last => error.valid_up_to(),
+            Err(_) => return Err(CloseCode::Invalid),
+        };
+        self.partial_character.drain(..valid);
+        Ok(())
     }
 }
 
@@ -173,7 +315,7 @@ mod tests {
             masked(true, 8, b""),
         ]
         .concat();
-        let mut reader = Reader::new(&wire[..]).await;
+        let mut reader = Reader::new(&wire[..]);
         for expected in [
             Message::Data(Bytes::from_static(b"a")),
             Message::Ping(Bytes::from_static(b"ping")),
@@ -193,30 +335,44 @@ mod tests {
             masked(true, 9, &[0; 126]),
             masked(true, 1, b"\xff"),
         ] {
-            assert!(Reader::new(&bad[..]).await.next().await.is_err(), "{bad:?}");
+            assert!(Reader::new(&bad[..]).next().await.is_err(), "{bad:?}");
         }
     }
 
     #[tokio::test]
-    async fn the_size_limit_applies_to_frames_and_to_fragmented_messages() {
-        let half = vec![0; MAX_MESSAGE_BYTES / 2];
-        let longest = [masked(false, 2, &half), masked(true, 0, &half)].concat();
-        let message = Reader::new(&longest[..]).await.next().await.expect("a message");
-        assert!(matches!(message, Message::Data(data) if data.len() == MAX_MESSAGE_BYTES));
-
-        let fragmented = [masked(false, 2, &half), masked(false, 0, &half), masked(true, 0, b"x")].concat();
-        // An oversized frame is refused before its payload arrives.
-        let header = [&[0x82_u8, 0xff][..], &(MAX_MESSAGE_BYTES as u64 + 1).to_be_bytes()[..], &[0; 4][..]].concat();
-        for wire in [fragmented, header] {
-            assert!(matches!(Reader::new(&wire[..]).await.next().await, Err(Error::Capacity(_))));
+    async fn long_messages_come_in_pieces_however_they_are_fragmented() {
+        let text = format!("0{}", "€".repeat(PIECE_BYTES)).into_bytes();
+        for cut in [0, 1, 2, PIECE_BYTES, PIECE_BYTES + 1, text.len()] {
+            let wire = [masked(false, 1, &text[..cut]), masked(true, 0, &text[cut..])].concat();
+            let (mut reader, mut joined) = (Reader::with_channels(&wire[..]), vec![b'0']);
+            while let Message::Data(piece) = reader.next().await.expect("valid") {
+                assert!(piece[0] == b'0' && [1, PIECE_BYTES + 1].contains(&piece.len()), "{cut}");
+                joined.extend_from_slice(&piece[1..]);
+            }
+            assert!(joined.iter().eq(&text), "{cut}");
         }
     }
 
-    /// Port forwarding cancels a read whenever one of its connections ends.
+    #[tokio::test]
+    async fn the_close_frame_echoes_the_code_or_names_the_fault() {
+        for (wire, code) in [
+            (masked(true, 8, b""), 1000_u16),
+            (masked(true, 8, b"\x03\xe9bye"), 1001),
+            (masked(true, 8, b"\x03"), 1002),
+            (masked(true, 8, b"\x03\xed"), 1002),
+            ([masked(false, 2, b"a"), masked(true, 2, b"b")].concat(), 1002),
+            (masked(true, 1, b"\xe2\x82"), 1007),
+        ] {
+            let mut reader = Reader::new(&wire[..]);
+            assert_eq!(reader.next().await.is_ok(), code < 1002, "{wire:?}");
+            assert_eq!(reader.close_frame()[2..], code.to_be_bytes(), "{wire:?}");
+        }
+    }
+
     #[tokio::test]
     async fn a_cancelled_read_loses_no_input() {
         let (mut client, server) = tokio::io::duplex(64);
-        let mut reader = Reader::new(server).await;
+        let mut reader = Reader::new(server);
         let frame = masked(true, 2, b"hello");
         client.write_all(&frame[..8]).await.expect("written");
         assert!(reader.next().now_or_never().is_none());

@@ -2,31 +2,23 @@
 //! SPDY/3.1 with streams, and SPDY within a WebSocket. This module turns the
 //! client's connection into events, and answers into frames.
 
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::pin::pin;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures::future::maybe_done;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, Join};
 
+use super::closing::Out;
 use super::container::ToContainer;
 use super::websocket::{self, Message};
 
-/// Frames that wait to be written, at most.
-const MAX_WAITING: usize = 64;
 /// Bytes between a WebSocket and the SPDY within.
 const TUNNEL_BYTES: usize = 64 << 10;
 /// Bytes of one message of a tunnel.
 const TUNNEL_CHUNK: usize = 32 << 10;
-/// How long a client may be silent after the last frame. kubectl pings every 5 s.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a client that keeps pinging may take to read the last frames.
-const DRAIN_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A client's connection.
 pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -45,58 +37,17 @@ pub(super) enum Lane {
 /// Number of the message with which version 5 closes a channel.
 const CLOSE_CHANNEL: u8 = 255;
 
-/// Frames on their way to the client, written by one task in order.
-#[derive(Clone)]
-pub(super) struct Out(mpsc::Sender<Bytes>);
-
-impl Out {
-    /// Starts the writer. The handle ends when all senders are gone and
-    /// everything is written and the connection is shut down.
-    pub(super) fn start<W: AsyncWrite + Send + Unpin + 'static>(mut writer: W) -> (Self, JoinHandle<io::Result<()>>) {
-        let (sender, mut frames) = mpsc::channel::<Bytes>(MAX_WAITING);
-        let task = tokio::spawn(async move {
-            while let Some(frame) = frames.recv().await {
-                writer.write_all(&frame).await?;
-                if frames.is_empty() {
-                    writer.flush().await?;
-                }
-            }
-            writer.flush().await?;
-            writer.shutdown().await
-        });
-        (Self(sender), task)
-    }
-
-    /// Sends a frame.
-    ///
-    /// # Errors
-    /// When the client is gone.
-    pub(super) async fn send(&self, frame: Bytes) -> Result<(), Gone> {
-        self.0.send(frame).await.map_err(|_| Gone)
-    }
-}
-
-/// The client is gone.
-#[derive(Debug)]
-pub(super) struct Gone;
-
-/// Waits until all is written and the client has closed. Megabytes may still be in
-/// socket buffers then, and a ping that met a closed socket would reset the connection
-/// and discard them.
-pub(super) async fn close<R: AsyncRead + Unpin>(out: Out, writing: JoinHandle<io::Result<()>>, reader: R) {
-    drop(out);
-    linger(writing, reader, CLOSE_TIMEOUT).await;
-}
-
-async fn linger<R: AsyncRead + Unpin>(writing: JoinHandle<io::Result<()>>, mut reader: R, idle: Duration) {
-    let closing = async {
-        if matches!(writing.await, Ok(Ok(()))) {
-            let mut rest = [0; 1024];
-            while matches!(tokio::time::timeout(idle, reader.read(&mut rest)).await, Ok(Ok(1..))) {}
+/// The client's next data, or `None` once it has closed. Pings are answered meanwhile.
+pub(super) async fn next_data<R: AsyncRead + Unpin>(reader: &mut websocket::Reader<R>, out: &Out) -> Option<Bytes> {
+    loop {
+        match reader.next().await {
+            Ok(Message::Data(bytes)) => return Some(bytes),
+            Ok(Message::Ping(bytes)) => out.send(websocket::pong(&bytes)).await,
+            Ok(Message::Pong) => {}
+            // The reader's close frame reports the error.
+            Ok(Message::Close) | Err(_) => return None,
         }
-    };
-    // Whoever does not close by then is cut off.
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, closing).await;
+    }
 }
 
 /// How channels are written in a WebSocket.
@@ -173,58 +124,43 @@ pub(super) fn resize(bytes: &[u8]) -> Option<ToContainer> {
 
 /// The SPDY connection within a WebSocket: what is read and written here
 /// travels in binary messages.
-pub(super) fn tunnel<S: Io>(socket: S) -> DuplexStream {
-    let (near, far) = tokio::io::duplex(TUNNEL_BYTES);
+pub(super) fn tunnel<S: Io>(socket: S) -> Join<DuplexStream, DuplexStream> {
+    // Two pipes, so that each direction can end alone.
+    let (input, to) = tokio::io::duplex(TUNNEL_BYTES);
+    let (output, from) = tokio::io::duplex(TUNNEL_BYTES);
     let (reader, writer) = tokio::io::split(socket);
-    let (from, to) = tokio::io::split(far);
-    let (out, writing) = Out::start(writer);
-    let out = Arc::new(out);
-    let incoming = tokio::spawn(unwrap(reader, to, Arc::clone(&out)));
+    let (out, closer) = Out::start(writer);
     tokio::spawn(async move {
-        wrap(from, &out).await;
-        // The other direction ends when the client answers the close.
-        let incoming = tokio::time::timeout(CLOSE_TIMEOUT, incoming).await;
-        drop((out, incoming));
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, writing).await;
+        let mut reader = websocket::Reader::new(reader);
+        let mut wrapping = pin!(maybe_done(wrap(from, &out)));
+        let finished = async {
+            wrapping.as_mut().await;
+            if out.is_closed() {
+                // A write has failed, but the socket may still hold input.
+                std::future::pending::<()>().await;
+            }
+        };
+        out.exchange(finished, unwrap(&mut reader, to, &out)).await;
+        closer.close_after(wrapping, reader.close_frame(), reader.into_inner()).await;
     });
-    near
+    tokio::io::join(input, output)
 }
 
-async fn unwrap<S: Io>(reader: ReadHalf<S>, mut to: WriteHalf<DuplexStream>, out: Arc<Out>) {
-    let mut reader = websocket::Reader::new(reader).await;
-    loop {
-        match reader.next().await {
-            Ok(Message::Data(bytes)) => {
-                if to.write_all(&bytes).await.is_err() {
-                    return;
-                }
-            }
-            Ok(Message::Ping(bytes)) => {
-                if out.send(websocket::pong(&bytes)).await.is_err() {
-                    return;
-                }
-            }
-            Ok(Message::Pong) => {}
-            Ok(Message::Close) | Err(_) => break,
+async fn unwrap<R: AsyncRead + Unpin>(reader: &mut websocket::Reader<R>, mut to: DuplexStream, out: &Out) {
+    while let Some(bytes) = next_data(reader, out).await {
+        if to.write_all(&bytes).await.is_err() {
+            break;
         }
     }
-    // SPDY within sees the end of its connection.
-    let _ = to.shutdown().await;
 }
 
-async fn wrap(mut from: ReadHalf<DuplexStream>, out: &Out) {
+async fn wrap(mut from: DuplexStream, out: &Out) {
     let mut chunk = vec![0; TUNNEL_CHUNK];
-    loop {
-        match from.read(&mut chunk).await {
-            Ok(0) | Err(_) => break,
-            Ok(read) => {
-                if out.send(websocket::binary(&chunk[..read])).await.is_err() {
-                    return;
-                }
-            }
-        }
+    while !out.is_closed()
+        && let Ok(read @ 1..) = from.read(&mut chunk).await
+    {
+        out.send(websocket::binary(&chunk[..read])).await;
     }
-    let _ = out.send(websocket::normal_closure()).await;
 }
 
 #[cfg(test)]
@@ -240,22 +176,6 @@ mod tests {
         assert_eq!(choose(&[]).as_deref(), Some(""));
         assert_eq!(choose(&["v6", "v5.channel.k8s.io", "channel.k8s.io"]).as_deref(), Some("v5.channel.k8s.io"));
         assert_eq!(choose(&["nothing"]), None);
-    }
-
-    #[tokio::test]
-    async fn the_connection_stays_open_while_a_slow_reader_pings() {
-        let (server, mut client) = tokio::io::duplex(50);
-        let (reader, writer) = tokio::io::split(server);
-        let (out, writing) = Out::start(writer);
-        out.send(Bytes::from(vec![7; 60])).await.unwrap();
-        drop(out);
-        let closing = tokio::spawn(linger(writing, reader, Duration::from_secs(1)));
-        for _ in 0..60 {
-            tokio::time::sleep(Duration::from_millis(30)).await;
-            client.write_u8(0).await.unwrap();
-            assert_eq!(client.read_u8().await.unwrap(), 7);
-        }
-        tokio::time::timeout(CLOSE_TIMEOUT * 2, closing).await.expect("a silent client is dropped").unwrap();
     }
 
     #[test]

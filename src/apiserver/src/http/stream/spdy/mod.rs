@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub(super) use headers::Headers;
 use headers::{Deflater, Inflater};
 
-/// Longest frame, in bytes.
+/// Longest control frame, in bytes. Longer data frames are read in pieces.
 const MAX_FRAME: usize = 1 << 20;
 /// Longest data frame that is sent.
 const MAX_SENT: usize = 32 << 10;
@@ -59,11 +59,13 @@ pub(super) struct Reader<R> {
     streams: HashMap<u32, bool>,
     /// An event that goes with the one before it.
     next: Option<Event>,
+    /// Stream, flags and length of the rest of a long data frame.
+    rest: Option<(u32, u8, usize)>,
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
     pub(super) fn new(inner: R) -> Self {
-        Self { inner, inflater: Inflater::new(), streams: HashMap::new(), next: None }
+        Self { inner, inflater: Inflater::new(), streams: HashMap::new(), next: None, rest: None }
     }
 
     /// The connection below.
@@ -71,28 +73,25 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         self.inner
     }
 
-    /// The next event; `Gone` at the end of the connection.
+    /// The next event; `Gone` at the end of the connection. Not cancel safe.
     pub(super) async fn next(&mut self) -> io::Result<Event> {
         if let Some(event) = self.next.take() {
             return Ok(event);
         }
         loop {
-            let mut head = [0; 8];
-            match self.inner.read_exact(&mut head).await {
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(Event::Gone),
-                Err(error) => return Err(error),
-            }
-            let flags = head[4];
-            let length = usize::from(head[5]) << 16 | usize::from(head[6]) << 8 | usize::from(head[7]);
+            let Some((first, mut flags, mut length)) = self.header().await? else { return Ok(Event::Gone) };
+            let is_data = first & 0x8000_0000 == 0;
             if length > MAX_FRAME {
-                return Err(invalid("a frame is too large"));
+                if !is_data {
+                    return Err(invalid("a frame is too large"));
+                }
+                self.rest = Some((first, flags, length - MAX_FRAME));
+                (flags, length) = (0, MAX_FRAME);
             }
             let mut payload = BytesMut::zeroed(length);
             self.inner.read_exact(&mut payload).await?;
             let payload = payload.freeze();
-            let first = u32::from_be_bytes([head[0], head[1], head[2], head[3]]);
-            let event = if first & 0x8000_0000 == 0 {
+            let event = if is_data {
                 self.data(first, flags, payload)
             } else {
                 if (first >> 16) as u16 & 0x7fff != VERSION {
@@ -103,6 +102,18 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             if let Some(event) = event {
                 return Ok(event);
             }
+        }
+    }
+
+    /// The first word, the flags and the length of the next frame.
+    async fn header(&mut self) -> io::Result<Option<(u32, u8, usize)>> {
+        if self.rest.is_some() {
+            return Ok(self.rest.take());
+        }
+        match self.inner.read_u64().await {
+            Ok(head) => Ok(Some(((head >> 32) as u32, (head >> 24) as u8, (head & 0xff_ffff) as usize))),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
