@@ -38,7 +38,8 @@ pub async fn open(engine: &Engine, desired: Option<&Desired>, request: LogsReque
         .config
         .and_then(|config| config.tty)
         .unwrap_or(false);
-    let stamped = request.timestamps || since.is_some();
+    // A terminal's log has no frames, and bollard takes a line that starts with byte 0, 1 or 2 for one.
+    let stamped = request.timestamps || since.is_some() || tty;
     let (docker, id, follow) = (engine.docker.clone(), record.id.clone(), request.follow);
     let open = move |tail: &str| {
         // Times are needed to compare with; they are cut off again.
@@ -124,10 +125,19 @@ impl Filter {
             if time.is_some() && time < self.since {
                 continue;
             }
-            match (self.keep_times && !goes_on, time, space) {
-                (false, Some(_), Some(at)) => out.extend_from_slice(&line[at + 1..]),
-                _ => out.extend_from_slice(line),
+            let (stamp, mut text) = line.split_at(time.and(space).map_or(0, |at| at + 1));
+            if self.keep_times && !goes_on {
+                out.extend_from_slice(stamp);
             }
+            // From a terminal the parts of a long line come together, each with the time of the first.
+            while self.tty
+                && !stamp.is_empty()
+                && let Some(at) = text.windows(stamp.len()).position(|window| window == stamp)
+            {
+                out.extend_from_slice(&text[..at]);
+                text = &text[at + stamp.len()..];
+            }
+            out.extend_from_slice(text);
         }
         (!out.is_empty()).then(|| out.into())
     }
@@ -168,5 +178,15 @@ mod tests {
         let lines: LogStream = Box::pin(stream::iter([Ok(Bytes::from_static(b"abc")), Ok(Bytes::from_static(b"def"))]));
         let kept: Vec<_> = limited(lines, 4).map(|chunk| chunk.expect("data")).collect().await;
         assert_eq!(kept, [Bytes::from_static(b"abc"), Bytes::from_static(b"d")]);
+    }
+
+    #[test]
+    fn no_time_is_left_inside_a_long_line_from_a_terminal() {
+        let stamp = "2024-01-01T00:00:05.123456789Z ";
+        let chunk = Bytes::from(format!("{stamp}a {stamp}long {stamp}line\r\n"));
+        for (keep_times, start) in [(false, ""), (true, stamp)] {
+            let mut filter = Filter { since: None, keep_times, tty: true, within_line: false };
+            assert_eq!(filter.apply(&chunk), Some(Bytes::from(format!("{start}a long line\r\n"))));
+        }
     }
 }

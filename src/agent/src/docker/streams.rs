@@ -122,21 +122,26 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
         let attached = engine.docker.attach_container(&id, Some(options)).await.map_err(failed)?;
         Ok(attach(engine, id, attached, input))
     } else {
+        // Without any output, the engine ends the stream with the input instead of with the process.
+        let discards_output = !start.stdout && !start.stderr;
         let options = CreateExecOptions {
             attach_stdin: Some(start.stdin),
-            attach_stdout: Some(start.stdout),
+            attach_stdout: Some(start.stdout || discards_output),
             attach_stderr: Some(start.stderr),
             tty: Some(start.tty),
             cmd: Some(start.command),
             ..CreateExecOptions::default()
         };
         let exec = engine.docker.create_exec(&id, options).await.map_err(failed)?.id;
-        let options = StartExecOptions { tty: start.tty, ..StartExecOptions::default() };
+        // The process keeps its terminal, but its output is framed.
+        // bollard misreads raw output that starts with byte 0, 1 or 2.
+        let options = StartExecOptions { tty: false, ..StartExecOptions::default() };
         let StartExecResults::Attached { output, input: stdin } =
             engine.docker.start_exec(&exec, Some(options)).await.map_err(failed)?
         else {
             return Err(Status::internal("the process runs detached"));
         };
+        let output = output.filter(move |chunk| std::future::ready(!discards_output || chunk.is_err()));
         let (sender, receiver) = mpsc::channel::<Reply>(MAX_WAITING);
         let task = tokio::spawn(async move {
             let terminal = Terminal::Exec(exec.clone());
