@@ -1,4 +1,4 @@
-//! The peers that have stopped answering this node. It avoids their endpoints on
+//! The peers and masters that have stopped answering this node. It avoids their endpoints on
 //! its own authority, so that works without a control plane.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_model::k8s_openapi::api::discovery::v1::Endpoint;
+use tokio::time::Instant;
 
 use crate::attachments;
+use crate::dead_masters::MasterMonitor;
 use crate::probe::PROBE_PORT;
 use crate::reachability::{Detector, PROBE_TIMEOUT, answers};
 use crate::records::Peer;
@@ -24,6 +26,10 @@ const PERIOD: Duration = Duration::from_millis(500);
 pub struct DeadPeers {
     names: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
+    /// Dead endpoints of the API, current or recent.
+    masters: BTreeSet<SocketAddr>,
+    /// Those of `addresses` at which the API responds, as when only a tunnel is broken.
+    live_masters: BTreeSet<IpAddr>,
 }
 
 impl<'a> FromIterator<&'a Peer> for DeadPeers {
@@ -48,10 +54,20 @@ impl DeadPeers {
         self.addresses.contains(&address)
     }
 
-    /// Whether an endpoint is on one of them. Those of the API name no node.
-    pub(crate) fn hosts(&self, endpoint: &Endpoint) -> bool {
+    pub(crate) fn masters(&self) -> &BTreeSet<SocketAddr> {
+        &self.masters
+    }
+
+    /// Whether a Service's endpoint is on one of them. Those of the API name no node.
+    pub(crate) fn hosts(&self, offer: &Offer, endpoint: &Endpoint) -> bool {
         match &endpoint.node_name {
             Some(node) => self.names.contains(node),
+            None if (offer.namespace(), offer.name()) == ("default", "kubernetes") => {
+                address_of(endpoint).is_some_and(|address| {
+                    self.masters.iter().any(|master| master.ip() == address)
+                        || (self.has_address(address) && !self.live_masters.contains(&address))
+                })
+            }
             None => address_of(endpoint).is_some_and(|address| self.has_address(address)),
         }
     }
@@ -68,16 +84,20 @@ impl DeadPeers {
     }
 
     fn dispensable_among<'a>(&self, offers: impl Iterator<Item = &'a Offer>) -> BTreeSet<IpAddr> {
-        let is_usable = |endpoint: &Endpoint| is_ready(endpoint) && !self.hosts(endpoint);
         let mut found = BTreeMap::new();
         for offer in offers {
+            let is_usable = |endpoint: &Endpoint| is_ready(endpoint) && !self.hosts(offer, endpoint);
             let has_other = match offer.cluster_ip() {
                 Some(_) => offer.proxied_endpoints().any(is_usable),
                 None => offer.endpoints().any(is_usable),
             };
-            for address in offer.endpoints().filter(|endpoint| self.hosts(endpoint)).filter_map(address_of) {
+            for address in offer.endpoints().filter(|endpoint| self.hosts(offer, endpoint)).filter_map(address_of) {
                 *found.entry(address).or_insert(true) &= has_other;
             }
+        }
+        // A silent API port says nothing about the machine's other endpoints.
+        for master in self.masters.iter().filter(|master| !self.has_address(master.ip())) {
+            found.remove(&master.ip());
         }
         found.retain(|_, dispensable| *dispensable);
         found.into_keys().collect()
@@ -93,6 +113,7 @@ fn address_of(endpoint: &Endpoint) -> Option<IpAddr> {
 pub struct PeerMonitor {
     path: PathBuf,
     detector: Detector,
+    masters: MasterMonitor,
     watched: (Arc<Topology>, Option<Arc<Plan>>),
     /// The peers that were down, and the number that had answered, at the last save.
     saved: (BTreeSet<String>, usize),
@@ -107,6 +128,7 @@ impl PeerMonitor {
         Self {
             path,
             detector: stored.ok().flatten().unwrap_or_default(),
+            masters: MasterMonitor::default(),
             watched: Default::default(),
             saved: Default::default(),
         }
@@ -119,7 +141,18 @@ impl PeerMonitor {
     /// The result so far.
     pub fn dead(&self, topology: &Topology) -> DeadPeers {
         let down = self.down();
-        topology.peers.iter().filter(|peer| down.contains(&peer.name)).collect()
+        let nodes: DeadPeers = topology.peers.iter().filter(|peer| down.contains(&peer.name)).collect();
+        let live_masters = self.masters.live().filter(|address| nodes.has_address(*address)).collect();
+        DeadPeers { masters: self.masters.dead().collect(), live_masters, ..nodes }
+    }
+
+    /// Takes in the endpoints of the Service `default/kubernetes`. Call it before every tick.
+    pub fn watch_masters(&mut self, topology: &Topology, services: &Services) {
+        if topology.settings.failover.avoid_dead_nodes {
+            self.masters.watch(services.api_endpoints(), Instant::now());
+        } else {
+            self.masters = MasterMonitor::default();
+        }
     }
 
     /// Probes for one tick, from the node with the address `own`.
@@ -138,7 +171,8 @@ impl PeerMonitor {
         }
         // The last tick's result is in effect by now, so a slow disk did not delay it.
         self.save();
-        self.detector.tick(|_, _| PERIOD, |address| answers(address, PROBE_TIMEOUT)).await;
+        let nodes = self.detector.tick(|_, _| PERIOD, |address| answers(address, PROBE_TIMEOUT));
+        tokio::join!(nodes, self.masters.tick(topology.peers.len()));
     }
 
     fn save(&mut self) {
@@ -183,7 +217,7 @@ mod tests {
             std::iter::once(Arc::new(barque_model::typed::from_value(service).unwrap())),
             std::iter::once(Arc::new(barque_model::typed::from_value(slice).unwrap())),
         );
-        let dead = DeadPeers { names: ["dead".to_owned()].into(), addresses: [ip(&1)].into() };
+        let dead = DeadPeers { names: ["dead".to_owned()].into(), addresses: [ip(&1)].into(), ..DeadPeers::default() };
         let dns = ([169, 254, 0, 1].into(), "169.254.0.2:53".parse().unwrap());
         let site = Site { node: "own".to_owned(), zone: Some("a".to_owned()), bridge: None, dns };
         let found = select(&site, services.get("", "web").unwrap(), &ServicePort::default(), Family::V4, false, &dead);
@@ -209,5 +243,22 @@ mod tests {
         check(json!([dead, {"conditions": {"ready": false, "serving": true, "terminating": true}}]), &[2], &[]);
         let hinted = |node: &str, zone: &str| json!({"nodeName": node, "hints": {"forZones": [{"name": zone}]}});
         check(json!([hinted("dead", "a"), hinted("live", "b")]), &[2], &[1]);
+    }
+
+    #[test]
+    fn probes_of_masters_decide_for_the_api_and_for_no_other_service() {
+        let master = SocketAddr::from(([10, 0, 0, 1], 6443));
+        let endpoint: Endpoint = barque_model::typed::from_value(json!({"addresses": [master.ip()]})).unwrap();
+        let avoided = |dead: &DeadPeers| {
+            ["kubernetes", "database"].map(|name| {
+                let service = json!({"metadata": {"namespace": "default", "name": name}});
+                let service = Arc::new(barque_model::typed::from_value(service).unwrap());
+                dead.hosts(&Offer { service, slices: Vec::new() }, &endpoint)
+            })
+        };
+        assert_eq!(avoided(&DeadPeers { masters: [master].into(), ..DeadPeers::default() }), [true, false]);
+        let node = DeadPeers { addresses: [master.ip()].into(), ..DeadPeers::default() };
+        assert_eq!(avoided(&node), [true, true]);
+        assert_eq!(avoided(&DeadPeers { live_masters: [master.ip()].into(), ..node }), [false, true]);
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn select_hosts(site: &Site, offer: &Offer, family: Family, dead: &De
         return serving.iter().map(SocketAddr::ip).collect();
     }
     let is_staying = |it: &&Endpoint| it.conditions.as_ref().is_none_or(|it| it.terminating != Some(true));
-    let staying = offer.proxied_endpoints().filter(is_staying).filter(|endpoint| !dead.hosts(endpoint));
+    let staying = offer.proxied_endpoints().filter(is_staying).filter(|endpoint| !dead.hosts(offer, endpoint));
     staying.filter_map(|it| it.addresses.first()?.parse().ok()).filter(|it| Family::of(*it) == family).collect()
 }
 
@@ -58,7 +58,7 @@ fn select_alive(
             let Some(number) = number else { continue };
             let in_scope = |endpoint: &&Endpoint| !local || endpoint.node_name.as_ref() == Some(&site.node);
             let endpoints =
-                slice.endpoints.iter().flatten().filter(|it| wanted(it) && !dead.hosts(it)).filter(in_scope);
+                slice.endpoints.iter().flatten().filter(|it| wanted(it) && !dead.hosts(offer, it)).filter(in_scope);
             found.extend(endpoints.filter_map(|endpoint| {
                 let address = endpoint.addresses.first()?.parse().ok().filter(|it| Family::of(*it) == family)?;
                 Some((SocketAddr::new(address, number), endpoint))

@@ -1,7 +1,7 @@
 //! Keeps a node's nftables table equal to its [`Ruleset`].
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::external::ExternalTraffic;
 use crate::kernel::nft::{self, Generation};
 use crate::kernel::{conntrack, iptables, sysctl};
 use crate::rules::base::Base;
-use crate::rules::{Fragment, Owner, Ruleset, Site, access, identifier, listing, proxies, services};
+use crate::rules::{Fragment, Owner, Ruleset, Site, access, identifier, listing, masters, proxies, services};
 use crate::services::Services;
 use crate::topology::Plan;
 
@@ -42,6 +42,8 @@ pub struct Firewall {
     reset_connections: bool,
     /// Endpoints whose connections are reset once the rules avoid them.
     to_reset: BTreeSet<IpAddr>,
+    /// The same for masters, whose machines may have other endpoints.
+    masters_to_reset: BTreeSet<SocketAddr>,
     ruleset: Ruleset,
     /// Whether the kernel has what was last committed.
     installed: bool,
@@ -70,6 +72,7 @@ impl Firewall {
             dead: Arc::default(),
             reset_connections: false,
             to_reset: BTreeSet::new(),
+            masters_to_reset: BTreeSet::new(),
             ruleset: Ruleset::default(),
             installed: false,
             retry_at: Instant::now(),
@@ -149,13 +152,19 @@ impl Firewall {
         }
         self.reset_connections = reset_connections;
         let (before, reserved) = (std::mem::replace(&mut self.dead, Arc::clone(dead)), self.reserved());
-        for offer in self.services.iter().filter(|offer| offer.endpoints().any(|it| before.hosts(it) != dead.hosts(it)))
+        for offer in self
+            .services
+            .iter()
+            .filter(|offer| offer.endpoints().any(|it| before.hosts(offer, it) != dead.hosts(offer, it)))
         {
             let name = Arc::new((offer.namespace().to_owned(), offer.name().to_owned()));
             self.ruleset
                 .put(Owner::Service(name), services::fragment_avoiding(&self.site, &reserved, offer, dead, self.alias));
         }
         self.to_reset = if reset_connections { dead.dispensable(&self.services) } else { BTreeSet::new() };
+        self.masters_to_reset = if reset_connections { dead.masters().clone() } else { BTreeSet::new() };
+        let resets = if self.masters_to_reset.is_empty() { Fragment::default() } else { masters::resets() };
+        self.ruleset.put(masters::owner(), resets);
         self.render_avoided();
     }
 
@@ -185,8 +194,12 @@ impl Firewall {
         }
         // The client's next packet goes to a live endpoint, which accepts a repeated SYN and resets anything else.
         let avoided = std::mem::take(&mut self.to_reset);
-        if !avoided.is_empty() {
-            conntrack::delete(move |flow| flow.to != flow.endpoint && avoided.contains(&flow.endpoint.ip())).await;
+        let masters = std::mem::take(&mut self.masters_to_reset);
+        if !avoided.is_empty() || !masters.is_empty() {
+            conntrack::delete(move |flow| {
+                flow.to != flow.endpoint && (avoided.contains(&flow.endpoint.ip()) || masters.contains(&flow.endpoint))
+            })
+            .await;
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ pub mod addresses;
 pub mod attachments;
 pub mod balancer;
 pub mod cni;
+mod dead_masters;
 pub mod dead_peers;
 mod endpoints;
 mod error;

@@ -156,14 +156,14 @@ impl Detector {
         }
     }
 
-    fn answered(&mut self, name: &str) {
+    pub(crate) fn answered(&mut self, name: &str) {
         if let Some(target) = self.targets.get_mut(name) {
             (target.has_answered, target.misses, target.silence) = (true, 0, Duration::ZERO);
         }
     }
 
     /// Lets a tick pass, and returns whom to probe: suspects, then the most overdue.
-    fn advance(&mut self, period: impl Fn(&str, &Target) -> Duration) -> Vec<(String, SocketAddr)> {
+    pub(crate) fn advance(&mut self, period: impl Fn(&str, &Target) -> Duration) -> Vec<(String, SocketAddr)> {
         let mut due = Vec::new();
         for (name, target) in &mut self.targets {
             target.idle = target.idle.saturating_add(TICK);

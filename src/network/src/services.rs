@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use barque_model::k8s_openapi::api::core::v1::{Service, ServiceSpec};
@@ -53,6 +54,18 @@ impl Services {
     /// A Service.
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Offer> {
         self.0.get(&(namespace.to_owned(), name.to_owned())).map(|offer| &**offer)
+    }
+
+    /// The masters that the Service `default/kubernetes` lists.
+    pub fn api_endpoints(&self) -> Vec<SocketAddr> {
+        let mut found = Vec::new();
+        for slice in self.get("default", "kubernetes").into_iter().flat_map(|offer| &offer.slices) {
+            for port in slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok()) {
+                let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
+                found.extend(addresses.filter_map(|address| Some(SocketAddr::new(address.parse().ok()?, port))));
+            }
+        }
+        found
     }
 
     /// Adds, replaces or removes a Service.

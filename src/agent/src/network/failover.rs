@@ -32,6 +32,7 @@ impl Network {
         let Some(node) = self.node() else { return };
         loop {
             let (topology, plan) = node.effective();
+            monitor.watch_masters(&topology, &self.assigned_services.borrow());
             monitor.tick(self.address, &topology, plan).await;
             self.publish_dead(&monitor);
         }

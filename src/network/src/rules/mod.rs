@@ -8,6 +8,7 @@
 pub(crate) mod access;
 pub mod base;
 pub(crate) mod listing;
+pub(crate) mod masters;
 mod nat;
 pub mod pods;
 pub(crate) mod proxies;
