@@ -34,7 +34,8 @@ impl Pipeline {
         self.authorize_target(context, "create", target, "")?;
         let accept = |mut object: Object| -> Result<(Object, Vec<String>), StatusError> {
             meta::match_target(target, &mut object, false)?;
-            if !matches!(object.resource_version(), "" | "0") {
+            // Upstream checks this in its storage, which a dry run does not reach.
+            if !context.dry_run && !matches!(object.resource_version(), "" | "0") {
                 return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
             }
             let mut warnings = model::check(context, &target.resource, &mut object)?;

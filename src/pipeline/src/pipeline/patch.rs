@@ -46,6 +46,8 @@ impl Pipeline {
                 // Custom resources have no strategic merge patch.
                 let shape = model::shape(&target.resource).filter(|_| target.resource.custom().is_none());
                 let mut new = patched(&current, change, shape)?;
+                meta::match_type(&target.resource, &mut new)
+                    .map_err(|error| changed_type(target, change, &new, error))?;
                 meta::match_target(target, &mut new, true)?;
                 warnings = model::check(context, &target.resource, &mut new)
                     .map_err(|error| patch_error(&target.resource.kind, change, &error))?;
@@ -211,6 +213,20 @@ pub(super) fn read_intent(context: &RequestContext, target: &Target, body: &Valu
         return Err(StatusError::bad_request("metadata.managedFields must be nil"));
     }
     Ok(intent)
+}
+
+/// 422 for a patch whose result [`meta::match_type`] refused with `error`.
+fn changed_type(target: &Target, change: &Patch, new: &Object, error: StatusError) -> StatusError {
+    let (row, given) = (&target.resource, new.api_version());
+    let expected = row.api_version();
+    if error.reason == barque_api::Reason::Invalid {
+        error
+    } else if row.custom().is_some() && !given.is_empty() && given != expected {
+        let field = FieldError::invalid("apiVersion", &json!(given), &format!("must be {expected}"));
+        StatusError::invalid(&row.group, &row.kind, &target.name, &[field])
+    } else {
+        patch_error(&row.kind, change, &error)
+    }
 }
 
 /// What a patch makes of an object is judged like a field of the patch.

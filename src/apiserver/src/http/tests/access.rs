@@ -306,6 +306,7 @@ async fn reviews_answer_for_others_and_for_oneself() {
         ),
     ] {
         let answer = post(&cluster, "admin", SAR, body).await.expect(422);
+        assert!(answer["details"]["kind"].is_null());
         assert_eq!(answer["details"]["causes"][0]["field"], field);
     }
     post(&cluster, "admin", SAR, ask("x", json!("system:masters"), "get")).await.expect(400);

@@ -153,7 +153,8 @@ async fn only_a_strategic_merge_patch_may_name_another_kind() {
             let headers = [("content-type", content_type)];
             request(Method::PATCH, &format!("{base}/{path}"), &headers, Body::from(body.clone()))
         };
-        assert_eq!(cluster.send(patch("application/merge-patch+json")).await.code, 400);
+        let refusal = if kind == "Scale" { 400 } else { 422 };
+        assert_eq!(cluster.send(patch("application/merge-patch+json")).await.code, refusal);
         let patched = cluster.send(patch("application/strategic-merge-patch+json")).await.expect(200);
         assert_eq!((patched["kind"].as_str(), patched["apiVersion"].as_str()), (Some(kind), Some(version)));
         assert_eq!(cluster.get(&format!("{base}/web")).await.expect(200)["spec"]["replicas"], replicas);
@@ -357,7 +358,7 @@ async fn documents_are_served() {
         cluster.get(path).await.expect(200);
     }
     let metrics = cluster.get("/metrics").await;
-    assert_eq!(metrics.headers["content-type"], "text/plain; version=0.0.4; charset=utf-8");
+    assert_eq!(metrics.headers["content-type"], "text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
     let text = std::str::from_utf8(&metrics.bytes).expect("UTF-8");
     assert!(text.contains("apiserver_request_total{verb=\"GET\""), "{text}");
     for scope in ["cluster", "namespace"] {
