@@ -25,6 +25,7 @@ images: {copyBetweenNodes: true, pinComposeProjects: true}
 nodes: {mountNamespaces: true}
 releases: {strict: true}
 teams: {wildcardsOwnNames: true}
+traefik: {strict: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

@@ -28,6 +28,7 @@ use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::teams::TeamsConfig;
+use crate::traefik::TraefikConfig;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "struct ServerConfig")]
@@ -110,6 +111,8 @@ pub(crate) struct MasterFile {
     pub releases: ReleasesConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub teams: TeamsConfig,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub traefik: TraefikConfig,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

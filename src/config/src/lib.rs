@@ -21,6 +21,7 @@ mod releases;
 pub mod scheduler;
 mod server;
 mod teams;
+mod traefik;
 pub mod webhook;
 
 pub use admission::{
@@ -58,6 +59,7 @@ pub use releases::ReleasesConfig;
 pub use scheduler::SchedulerConfig;
 pub use server::ServerConfig;
 pub use teams::TeamsConfig;
+pub use traefik::TraefikConfig;
 
 #[cfg(test)]
 mod source_tests;

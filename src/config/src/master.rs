@@ -15,6 +15,7 @@ use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 use crate::server::ServerConfig;
 use crate::teams::TeamsConfig;
+use crate::traefik::TraefikConfig;
 
 /// A master's configuration (`barque server --config FILE`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -41,6 +42,8 @@ pub struct MasterConfig {
     pub releases: ReleasesConfig,
     /// How isolated namespaces share the cluster.
     pub teams: TeamsConfig,
+    /// What the ingress add-on serves and refuses.
+    pub traefik: TraefikConfig,
 }
 
 impl MasterConfig {
@@ -98,6 +101,7 @@ impl From<ServerConfig> for MasterConfig {
             notifications: NotificationsConfig::default(),
             releases: ReleasesConfig::default(),
             teams: TeamsConfig::default(),
+            traefik: TraefikConfig::default(),
         }
     }
 }
@@ -119,6 +123,7 @@ macro_rules! conversions {
                     notifications: file.notifications,
                     releases: file.releases,
                     teams: file.teams,
+                    traefik: file.traefik,
                 }
             }
         }
@@ -139,6 +144,7 @@ macro_rules! conversions {
                     notifications: config.notifications,
                     releases: config.releases,
                     teams: config.teams,
+                    traefik: config.traefik,
                 }
             }
         }

@@ -23,6 +23,7 @@ use crate::scheduler::SchedulerConfig;
 #[cfg(doc)]
 use crate::server::ServerConfig;
 use crate::teams::TeamsConfig;
+use crate::traefik::TraefikConfig;
 
 /// Settings that `barque dev --config FILE` lays over each master's own.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
@@ -88,6 +89,7 @@ pub struct MasterOverlay {
     pub(crate) notifications: NotificationsConfig,
     pub(crate) releases: ReleasesConfig,
     pub(crate) teams: TeamsConfig,
+    pub(crate) traefik: TraefikConfig,
 }
 
 impl MasterOverlay {
@@ -163,6 +165,7 @@ impl MasterOverlay {
         set(&mut config.storage, self.storage.as_ref());
         (config.images, config.nodes, config.releases) = (self.images, self.nodes, self.releases);
         config.teams = self.teams;
+        config.traefik = self.traefik;
         config.notifications.clone_from(&self.notifications);
         if let Some(failover) = &self.failover {
             config.failover = failover.base();

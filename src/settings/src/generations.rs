@@ -34,6 +34,7 @@ pub enum Feature {
     MountNamespaces,
     StrictReleases,
     WildcardsOwnNames,
+    StrictTraefik,
 }
 
 /// One default.
@@ -214,13 +215,20 @@ pub const GENERATIONS: &[Generation] = &[
     },
     Generation {
         number: 6,
-        options: &["teams"],
-        rows: &[Row {
-            feature: Feature::WildcardsOwnNames,
-            setting: Some(("teams.wildcardsOwnNames", "true")),
-            change: "A wildcard host that a namespace uses owns the free names below it, as before generation 5.",
-        }],
-        as_a_whole: &[],
+        options: &["teams", "traefik"],
+        rows: &[
+            Row {
+                feature: Feature::WildcardsOwnNames,
+                setting: Some(("teams.wildcardsOwnNames", "true")),
+                change: "A wildcard host that a namespace uses owns the free names below it, as before generation 5.",
+            },
+            Row {
+                feature: Feature::StrictTraefik,
+                setting: Some(("traefik.strict", "true")),
+                change: "Traefik restarts, serves its CRDs, and refuses routes whose restrictions it cannot enforce.",
+            },
+        ],
+        as_a_whole: &["An Ingress whose restrictions nothing enforces fails `barque cluster status --check`."],
     },
 ];
 

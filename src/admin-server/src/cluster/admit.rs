@@ -225,6 +225,7 @@ mod tests {
         assert!(check_options(Some(&new), Some(5)).unwrap_err().message.contains("has teams,"));
         let mut released = new;
         released.set("teams", serde_json::Value::Null);
+        released.set("traefik", serde_json::Value::Null);
         assert!(check_options(Some(&released), Some(5)).is_ok());
         let opted_in = ClusterSettings::chosen_in(&serde_json::json!({"notifications": {"receiversFile": "r"}}));
         assert!(check_options(Some(&opted_in), Some(4)).unwrap_err().message.contains("notifications"));

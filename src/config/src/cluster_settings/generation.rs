@@ -73,7 +73,7 @@ mod tests {
             (4, "teams.wildcardsOwnNames", json!(false), (4, false)),
             (5, "releases.strict", json!(false), (5, false)),
             (5, "releases.strict", Value::Null, (4, true)),
-            (5, "teams.wildcardsOwnNames", json!(true), (6, true)),
+            (5, "teams.wildcardsOwnNames", json!(true), (5, true)),
             (6, "releases.strict", json!(false), (6, true)),
         ] {
             let mut settings = ClusterSettings::seed(created);

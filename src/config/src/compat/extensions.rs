@@ -14,6 +14,7 @@ use crate::notifications::NotificationsConfig;
 use crate::releases::ReleasesConfig;
 use crate::server::ServerConfig;
 use crate::teams::TeamsConfig;
+use crate::traefik::TraefikConfig;
 
 /// The options that [`ServerConfig`] and its sections lack. The default of each
 /// is what a running cluster did before the option existed.
@@ -43,6 +44,8 @@ pub struct Extensions {
     pub releases: ReleasesConfig,
     /// How isolated namespaces share the cluster.
     pub teams: TeamsConfig,
+    /// What the ingress add-on serves and refuses.
+    pub traefik: TraefikConfig,
 }
 
 impl Extensions {
@@ -59,6 +62,7 @@ impl Extensions {
             nodes: NodesConfig { mount_namespaces: Some(true) },
             releases: ReleasesConfig { strict: Some(true) },
             teams: TeamsConfig { wildcards_own_names: Some(true) },
+            traefik: TraefikConfig { strict: Some(true) },
             ..Self::default()
         }
     }
@@ -112,6 +116,7 @@ impl Extensions {
             notifications: config.notifications.clone(),
             releases: config.releases,
             teams: config.teams,
+            traefik: config.traefik,
         }
     }
 
@@ -128,6 +133,7 @@ impl Extensions {
             notifications: self.notifications.clone(),
             releases: self.releases,
             teams: self.teams,
+            traefik: self.traefik,
         }
     }
 }

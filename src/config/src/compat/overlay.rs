@@ -102,6 +102,7 @@ impl Overlay {
             notifications: whole.notifications.clone(),
             releases: whole.releases,
             teams: whole.teams,
+            traefik: whole.traefik,
         };
         Ok((narrow(whole), extensions))
     }
