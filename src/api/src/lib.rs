@@ -40,6 +40,7 @@ pub mod table;
 #[cfg(test)]
 mod testing;
 pub mod tolerations;
+pub mod traefik;
 pub mod uniqueness;
 pub mod validation;
 pub mod volume_dumps;

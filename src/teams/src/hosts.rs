@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use barque_api::validation::Fields as _;
-use barque_api::{Object, names};
+use barque_api::{Object, names, traefik};
 use barque_store::{Record, Snapshot};
 
 use crate::stored::{INGRESSES, NAMESPACES, SERVICES, mentions};
@@ -88,7 +88,7 @@ pub(crate) fn is_fallback(object: &Object) -> bool {
 }
 
 impl Usage {
-    /// Of an Ingress or a Service.
+    /// Of an Ingress, an IngressRoute or a Service.
     pub(crate) fn of(object: &Object) -> Self {
         let (spec, mut usage) = (object.at("spec"), Self::default());
         let rules = || spec.list("rules").iter().map(|rule| rule.text("host"));
@@ -96,6 +96,12 @@ impl Usage {
         let mut add = |purpose: Purpose, name: &str| usage.names.insert((normalized(name), purpose));
         for host in rules().chain(spec.given("defaultBackend").map(|_| "")).chain(tls()) {
             add(Purpose::Route, if host.is_empty() { ANY } else { host });
+        }
+        for host in spec.list("routes").iter().flat_map(|route| traefik::hosts(route.text("match"))) {
+            add(Purpose::Route, &host);
+        }
+        for host in spec.at("tls").list("domains").iter().flat_map(|it| it.texts("sans").chain([it.text("main")])) {
+            add(Purpose::Certify, host);
         }
         let publish = object.annotation(PUBLISH).filter(|value| *value != "false");
         let published: Vec<&str> = match publish {
@@ -139,7 +145,13 @@ impl Usage {
 
 /// The stored objects that use names.
 pub(crate) fn users(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Record>> {
-    snapshot.list(INGRESSES, None).chain(snapshot.list(SERVICES, None).filter(|record| mentions(record, PUBLISH)))
+    let ingresses = snapshot.list(INGRESSES, None).filter(|record| !is_guard(record));
+    ingresses.chain(snapshot.list(SERVICES, None).filter(|record| mentions(record, PUBLISH)))
+}
+
+/// A guard only repeats the hosts of another object.
+fn is_guard(record: &Record) -> bool {
+    &*record.key().object.namespace == traefik::NAMESPACE && traefik::is_guard(record.object())
 }
 
 /// Whether a name, or all names of a wildcard, are among those of a pattern. A wildcard has any depth, as in DNS.
@@ -227,7 +239,8 @@ pub fn grows(new: &Object, old: Option<&Object>) -> bool {
 pub fn check(snapshot: &Snapshot, reserved: &Reserved, storage: &str, new: &Object) -> Result<(), Refusal> {
     let (namespace, wanted) = (new.namespace(), Usage::of(new));
     let (mut before, mut after, mut elsewhere) = (Usage::default(), Usage::of(new), Usage::default());
-    for record in users(snapshot) {
+    let routes = snapshot.list(traefik::INGRESS_ROUTES, None).filter(|it| reserved.traefik_resources && !is_guard(it));
+    for record in users(snapshot).chain(routes) {
         let (key, usage) = (record.key(), Usage::of(&record.object_once()));
         if &*key.object.namespace != namespace {
             elsewhere.add(&usage);

@@ -14,6 +14,7 @@ pub mod rights;
 mod stored;
 #[cfg(test)]
 mod tests;
+pub mod traefik;
 pub mod upgrade;
 
 pub use reserved::Reserved;

@@ -18,4 +18,6 @@ pub struct Reserved {
     pub names: Vec<String>,
     /// Whether a wildcard that a namespace uses without listing it reserves the names below it.
     pub below_wildcards: bool,
+    /// Whether the rules cover Traefik's own resources.
+    pub traefik_resources: bool,
 }

@@ -1,13 +1,14 @@
 //! A snapshot and an object in; a refusal out.
 
 use barque_api::Object;
+use barque_api::traefik::{GUARD, INGRESS_ROUTES, MIDDLEWARES, PREFIX, TLS_OPTIONS};
 use barque_store::{Draft, Key, Op, Snapshot};
 use serde_json::{Value, json};
 
 use crate::advice::Advice;
 use crate::ports::Wanted;
 use crate::rights::{self, Right};
-use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review, upgrade};
+use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review, traefik, upgrade};
 
 fn object(namespace: &str, name: &str, mut value: Value) -> Object {
     (value["metadata"]["namespace"], value["metadata"]["name"]) = (json!(namespace), json!(name));
@@ -266,4 +267,55 @@ fn advice_is_only_for_teams_and_only_what_helps() {
     assert_eq!(shop.host(&hosts::Refusal::Unlisted("it's".to_owned())), "");
     assert_eq!(shop.quota("another", needed), "");
     assert_eq!(Advice::of(&snapshot, "plain").quota("team", needed), "");
+}
+
+#[test]
+fn ingress_routes_own_hosts_and_guards_do_not() {
+    let (mut snapshot, reserved) = (Snapshot::default(), Reserved { traefik_resources: true, ..Reserved::default() });
+    let route = |namespace: &str, rule: &str| object(namespace, "r", json!({"spec": {"routes": [{"match": rule}]}}));
+    put(&mut snapshot, INGRESS_ROUTES, &route("a", "Host(`route.test`)"));
+    put(&mut snapshot, INGRESSES, &ingress("a", "i", "ingress.test"));
+    let mut guard = ingress("kube-system", "g", "ingress.test");
+    guard.set(&["metadata", "labels", GUARD.0], json!(GUARD.1));
+    put(&mut snapshot, INGRESSES, &guard);
+    for (storage, new, expected) in [
+        (INGRESS_ROUTES, route("b", "Host(`free.test`)"), "Ok"),
+        (INGRESS_ROUTES, route("b", "Host(`ingress.test`)"), "Foreign"),
+        (INGRESS_ROUTES, route("b", "Host(`free.test`) || Path(`/`)"), "NoHost"),
+        (INGRESSES, ingress("b", "i", "route.test"), "Foreign"),
+    ] {
+        assert_eq!(verdict(hosts::check(&snapshot, &reserved, storage, &new)), expected, "{new:?}");
+    }
+    assert_eq!(names(&snapshot, INGRESSES, &ingress("b", "i", "route.test")), "Ok");
+    assert!(review::review(&snapshot).problems.is_empty());
+}
+
+#[test]
+fn traefiks_resources_and_references_stay_in_their_namespace() {
+    let mut snapshot = Snapshot::default();
+    for namespace in ["a", "a-b", "c"] {
+        annotate(&mut snapshot, namespace, json!({}));
+    }
+    let to = |service: Value| json!({"spec": {"routes": [{"services": [service]}]}});
+    let uses = |key: &str, value: &str| json!({"metadata": {"annotations": {(format!("{PREFIX}{key}")): value}}});
+    for (storage, name, value, is_allowed) in [
+        (INGRESS_ROUTES, "x", to(json!({"name": "web", "namespace": "a"})), true),
+        (INGRESS_ROUTES, "x", to(json!({"name": "web", "namespace": "c"})), false),
+        (INGRESS_ROUTES, "x", to(json!({"name": "b-web", "kind": "TraefikService"})), false),
+        (INGRESS_ROUTES, "x", to(json!({"name": "api@internal"})), false),
+        (MIDDLEWARES, "login", json!({"spec": {"basicAuth": {"secret": "s"}}}), true),
+        (MIDDLEWARES, "b.login", json!({}), false),
+        (MIDDLEWARES, "x", json!({"spec": {"forwardAuth": {"address": "http://web.c"}}}), false),
+        (TLS_OPTIONS, "x", json!({}), true),
+        (TLS_OPTIONS, "default", json!({}), false),
+        ("tlsstores.traefik.io", "default", json!({}), false),
+        ("ingressroutetcps.traefik.io", "x", json!({}), false),
+        (INGRESSES, "x", uses("router.middlewares", "a-x@kubernetescrd, kube-system-x@kubernetescrd"), true),
+        (INGRESSES, "x", uses("router.Middlewares", "a-b-x@kubernetescrd"), false),
+        (SERVICES, "x", uses("service.serverstransport", "c-x@kubernetescrd"), false),
+    ] {
+        let new = object("a", name, value);
+        assert_eq!(traefik::overreach(&snapshot, storage, &new, None).is_none(), is_allowed, "{new:?}");
+        assert_eq!(traefik::overreach(&snapshot, storage, &new, Some(&new)), None);
+    }
 }

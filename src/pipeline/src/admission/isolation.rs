@@ -3,13 +3,14 @@
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 
+use barque_api::traefik::{INGRESS_ROUTES, RESOURCES};
 use barque_api::{Object, StatusError};
 use barque_store::Revision;
 use barque_store::tables::{Table, registry};
 use barque_teams::advice::Advice;
 use barque_teams::ports::Wanted;
 use barque_teams::rights::{self, GROUP, Right, VERB};
-use barque_teams::{INGRESSES, NAMESPACES, PLUGIN, Reserved, SERVICES, hosts, limits};
+use barque_teams::{INGRESSES, NAMESPACES, PLUGIN, Reserved, SERVICES, hosts, limits, traefik};
 
 use super::pod_security::template_of;
 use super::{PODS, forbidden};
@@ -70,7 +71,9 @@ impl Admission for NamespaceIsolation {
     /// Controllers only copy templates that were admitted.
     fn handles(&self, request: &AdmissionRequest<'_>) -> bool {
         let storage = &*request.target.resource.storage;
-        let is_checked = matches!(storage, NAMESPACES | SERVICES | INGRESSES) || pod_path(storage).is_some();
+        let is_checked = matches!(storage, NAMESPACES | SERVICES | INGRESSES)
+            || pod_path(storage).is_some()
+            || (RESOURCES.contains(&storage) && self.reserved().traefik_resources);
         // A status can bring annotations along.
         let is_whole = matches!(request.subresource, "" | "status");
         !request.context.trusted && request.operation.is_write() && is_whole && is_checked
@@ -102,7 +105,14 @@ impl Admission for NamespaceIsolation {
                  an administrator grants it with `barque cluster team allow {namespace} {right}`"
             )));
         }
-        let takes_names = matches!(storage, SERVICES | INGRESSES) && hosts::grows(object, old);
+        if pod_path(storage).is_none()
+            && let Some(what) = traefik::overreach(snapshot, storage, object, old)
+            && self.reserved().traefik_resources
+            && !self.has(request, Right::AnyAddress)
+        {
+            return Err(refuse(&format_args!("{what} reaches beyond the namespace; ask a cluster administrator")));
+        }
+        let takes_names = matches!(storage, SERVICES | INGRESSES | INGRESS_ROUTES) && hosts::grows(object, old);
         let needs_plain_paths = storage == INGRESSES && old.is_none_or(|old| hosts::check_paths(old).is_ok());
         let paths = if needs_plain_paths { hosts::check_paths(object) } else { Ok(()) };
         if !takes_names && ports.is_empty() && paths.is_ok() {
