@@ -160,6 +160,21 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
     })
     .await;
 
+    // Traefik would serve the first without a login, and leave the second to the route of `/`.
+    let uses = "traefik.ingress.kubernetes.io/router.middlewares";
+    let missing = format!("{uses}=default-login@kubernetescrd");
+    for annotation in ["nginx.ingress.kubernetes.io/auth-type=basic", missing.as_str()] {
+        let create = format!("create ingress admin --rule shop.test/apiary*=sites:shop --annotation {annotation}");
+        let created = kubectl.run(&create).await;
+        assert!(created.stderr.contains("requests are refused"), "{created:?}");
+        serves(&hosts, "h1", "http://shop.test/apiary/", "no available server").await;
+        let repair =
+            format!("annotate ingress admin --overwrite nginx.ingress.kubernetes.io/auth-type- {uses}=retry@file");
+        kubectl.ok(&repair).await;
+        serves(&hosts, "h1", "http://shop.test/apiary/", "shop").await;
+        kubectl.ok("delete ingress admin").await;
+    }
+
     shows(&kubectl, "get gatewayclass traefik -o jsonpath={.status.conditions[0].status}", &["True"]).await;
     kubectl.apply(include_str!("../data/gateway.yaml")).await;
     serves(&hosts, "h3", "http://gateway.test/", "shop").await;

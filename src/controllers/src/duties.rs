@@ -34,7 +34,7 @@ use crate::expansion::ExpansionController;
 use crate::flow_schemas::FlowSchemaController;
 use crate::garbage::{Dependents, GarbageCollector};
 use crate::indexes::Indexes;
-use crate::ingress::{IngressController, IngressFeatures};
+use crate::ingress::{IngressDuty, IngressFeatures};
 use crate::job::ttl::TtlAfterFinished;
 use crate::job::{JobController, JobPodFinalizers};
 use crate::namespace::NamespaceController;
@@ -340,10 +340,7 @@ pub fn ingress_duty(addon: IngressAddon) -> Arc<dyn Duty> {
 
 /// Like [`ingress_duty`], with the features that the cluster has turned on.
 pub fn ingress_duty_with(addon: IngressAddon, features: IngressFeatures) -> Arc<dyn Duty> {
-    Arc::new(ControllerDuty {
-        name: "ingress",
-        controllers: Box::new(move || vec![Arc::new(IngressController(addon.clone(), features))]),
-    })
+    Arc::new(IngressDuty::new(addon, features))
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub use barque_settings::{
 };
 pub use certificates::{CertificateAuthority, Signed};
 pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty, ingress_duty_with};
-pub use ingress::{IngressController, IngressFeatures, answers_challenges};
+pub use ingress::{IngressController, IngressDuty, IngressFeatures, answers_challenges};
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::{
     Brake, FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, is_absent_since_restore,

@@ -12,6 +12,7 @@ pub mod events;
 pub mod fencing;
 pub mod forecast;
 pub mod index;
+pub mod ingress;
 pub mod liveness;
 pub mod loops;
 pub mod metrics;

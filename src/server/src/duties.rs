@@ -11,7 +11,7 @@ use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
 use barque_config::generations::Feature;
 use barque_config::{ConfigError, MasterConfig, ServerConfig, switched_off};
-use barque_controllers::{IngressFeatures, LiveMasters, ingress_duty_with};
+use barque_controllers::{IngressDuty, IngressFeatures, LiveMasters};
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Loop, LoopError, Pass, Usage, drive};
@@ -91,7 +91,9 @@ pub fn all(
         adds: serves && Feature::CleanupFinalizer.is_default_in(config.defaults),
     }));
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
-    duties.extend(config.ingress.addon(config.defaults).map(|addon| ingress_duty_with(addon, features)));
+    if let Some(addon) = config.ingress.addon(config.defaults) {
+        duties.push(Arc::new(IngressDuty::new(addon, features).strict(config.traefik.is_strict())));
+    }
     duties.push(barque_releases::duty(pipeline));
     duties.push(barque_cluster_settings::undo::duty(store));
     Ok(duties)
@@ -116,6 +118,7 @@ pub fn load_balancers(
 pub fn reserved(
     balancers: LoadBalancers<ServerConfig>,
     below_wildcards: bool,
+    traefik_resources: bool,
 ) -> impl Fn() -> Reserved + Send + Sync + 'static {
     move || {
         let (config, mut reserved) = (&balancers.config, Reserved::default());
@@ -129,6 +132,7 @@ pub fn reserved(
         reserved.names.extend(config.publish.api_name.clone());
         reserved.names.extend(config.publish.dns.as_ref().map(|dns| dns.zone.clone()));
         reserved.below_wildcards = below_wildcards;
+        reserved.traefik_resources = traefik_resources;
         reserved
     }
 }

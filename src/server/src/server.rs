@@ -249,7 +249,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
     pipeline.set_strict_releases(config.releases.strict == Some(true));
-    pipeline.reserve(duties::reserved(balancers.clone(), config.wildcards_own_names()));
+    pipeline.reserve(duties::reserved(balancers.clone(), config.wildcards_own_names(), config.traefik.is_strict()));
     if !switched_off(&config.duties)?.contains("service-lb-controller") {
         pipeline.forecast_with(balancers.forecaster());
     }

@@ -68,6 +68,9 @@ impl Loss<'_> {
         }
         for record in self.snapshot.list("ingresses.networking.k8s.io", None) {
             let (ingress, own) = (record.object(), addresses(record));
+            if barque_api::traefik::is_guard(ingress) {
+                continue;
+            }
             let spec = ingress.at("spec");
             let paths = spec.list("rules").iter().flat_map(|rule| rule.at("http").list("paths"));
             let behind =

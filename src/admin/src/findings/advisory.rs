@@ -17,6 +17,8 @@ const EARLY_WARNINGS: [&str; 8] = [
 ];
 /// The first generation in which early warnings are problems.
 const STRICT_GENERATION: u8 = 5;
+/// The first generation in which an unprotected Ingress is a problem.
+const STRICT_INGRESS_GENERATION: u8 = 6;
 
 impl Health {
     /// Marks the findings that are advisory in a cluster of this generation, and puts them last.
@@ -25,6 +27,7 @@ impl Health {
             let code = finding.code.as_str();
             finding.advisory = match finding.severity {
                 Severity::Info => HINTS.contains(&code),
+                Severity::Warning if code == "IngressUnprotected" => generation < STRICT_INGRESS_GENERATION,
                 Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
                 Severity::Critical => false,
             };

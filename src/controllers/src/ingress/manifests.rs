@@ -1,8 +1,10 @@
 //! The objects of the Traefik add-on.
 
 use barque_api::Object;
+use barque_api::traefik::{K3S_LABEL, RESOURCES};
+use barque_runtime::ingress::STRICT_MARKER;
 use barque_settings::TraefikOptions;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::placement::Placement;
 
@@ -73,6 +75,10 @@ pub struct Additions {
     pub tuned_connections: bool,
     /// Further configuration for the file provider, and the `env` entry that restarts Traefik for it.
     pub route: Option<(&'static str, Value)>,
+    /// `traefik.strict`.
+    pub is_strict: bool,
+    /// Whether all of Traefik's CRDs are installed.
+    pub has_definitions: bool,
 }
 
 /// The fields that the controller keeps in one object.
@@ -130,7 +136,7 @@ pub fn all(options: &TraefikOptions, additions: &Additions, placement: &Placemen
             json!({"spec": {"controller": "traefik.io/ingress-controller"}}),
         ),
         Manifest::new(SERVICE_ACCOUNTS, "ServiceAccount", json!({})).namespaced(),
-        Manifest::new(ROLES, "ClusterRole", json!({"rules": rules(options.gateway_api)})),
+        Manifest::new(ROLES, "ClusterRole", json!({"rules": rules(options.gateway_api, additions.is_strict)})),
         Manifest::new(BINDINGS, "ClusterRoleBinding", binding),
         Manifest::new(CONFIG_MAPS, "ConfigMap", json!({"data": {"middlewares.yaml": file}})).namespaced(),
         Manifest::new(SERVICES, "Service", service).namespaced(),
@@ -143,7 +149,7 @@ pub fn gateway_class() -> Manifest {
     Manifest::new(GATEWAY_CLASSES, "GatewayClass", json!({"spec": {"controllerName": "traefik.io/gateway-controller"}}))
 }
 
-fn rules(gateway_api: bool) -> Vec<Value> {
+fn rules(gateway_api: bool, own_resources: bool) -> Vec<Value> {
     let read = |group: &str, resources: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": ["get", "list", "watch"]});
     let update_status = |group: &str, resources: &[&str]| {
         let resources: Vec<String> = resources.iter().map(|resource| format!("{resource}/status")).collect();
@@ -165,6 +171,10 @@ fn rules(gateway_api: bool) -> Vec<Value> {
             update_status(group, &resources),
         ]);
     }
+    if own_resources {
+        let plurals = RESOURCES.map(|name| name.trim_end_matches(".traefik.io"));
+        rules.extend([read("", &["configmaps"]), read("traefik.io", &plurals)]);
+    }
     rules
 }
 
@@ -177,6 +187,9 @@ fn arguments<'a>(options: &'a TraefikOptions, additions: &Additions) -> Vec<&'a 
     if options.gateway_api {
         arguments.extend(GATEWAY_ARGUMENTS);
     }
+    if additions.is_strict && additions.has_definitions {
+        arguments.push("--providers.kubernetescrd.allowemptyservices=true");
+    }
     arguments.retain(|flag| options.extra_args.iter().all(|extra| name(extra) != name(flag)));
     arguments.extend(options.extra_args.iter().map(String::as_str));
     arguments
@@ -186,6 +199,9 @@ fn deployment(options: &TraefikOptions, additions: &Additions, placement: &Place
     let mut pod_labels = labels();
     if additions.tuned_connections {
         pod_labels[AVOID_DEAD_NODES] = json!("true");
+    }
+    if additions.is_strict {
+        pod_labels[K3S_LABEL.0] = json!(K3S_LABEL.1);
     }
     let pod = json!({
         "serviceAccountName": NAME,
@@ -219,6 +235,7 @@ fn container(options: &TraefikOptions, additions: &Additions) -> Value {
         json!({"name": "HTTP2_PING_TIMEOUT_SECONDS", "value": "3"}),
     ];
     env.extend(additions.route.iter().map(|(_, marker)| marker.clone()));
+    env.extend(additions.is_strict.then(|| json!({"name": STRICT_MARKER, "value": "true"})));
     let ping = json!({"path": "/ping", "port": "traefik"});
     json!({
         "name": NAME,
@@ -240,4 +257,19 @@ fn container(options: &TraefikOptions, additions: &Additions) -> Value {
         },
         "volumeMounts": [{"name": "config", "mountPath": "/config"}, {"name": "tmp", "mountPath": "/tmp"}],
     })
+}
+
+pub fn has_fields(current: &Map<String, Value>, wanted: &Map<String, Value>) -> bool {
+    wanted.iter().all(|(key, wanted)| current.get(key).is_some_and(|current| satisfies(current, wanted)))
+}
+
+/// Equality, except that objects may have further fields, such as defaults.
+fn satisfies(current: &Value, wanted: &Value) -> bool {
+    match (current, wanted) {
+        (Value::Object(current), Value::Object(wanted)) => has_fields(current, wanted),
+        (Value::Array(current), Value::Array(wanted)) => {
+            current.len() == wanted.len() && current.iter().zip(wanted).all(|(left, right)| satisfies(left, right))
+        }
+        _ => current == wanted,
+    }
 }

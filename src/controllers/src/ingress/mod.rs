@@ -3,6 +3,8 @@
 //! Fields that the manifests do not set belong to users.
 
 mod challenges;
+mod compat;
+mod guards;
 mod manifests;
 mod placement;
 #[cfg(test)]
@@ -10,18 +12,23 @@ mod tests;
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use barque_api::traefik::RESOURCES;
 use barque_runtime::{
-    Controller, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext, Write, WriteKind,
+    Controller, Duty, DutyContext, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext,
+    Write, WriteKind, run_controller,
 };
 use barque_settings::generations::Feature;
 use barque_settings::{Defaults, IngressAddon, TraefikOptions};
 use barque_store::{EventKind, Record, Snapshot};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 pub use self::challenges::answers_challenges;
+pub use self::compat::IngressController;
+use self::guards::Guards;
 use self::manifests::{
     Additions, BINDINGS, BUDGETS, CONFIG_MAPS, DEPLOYMENTS, GATEWAY_CLASSES, INGRESS_CLASSES, MANAGED_BY, Manifest,
-    NAME, NAMESPACE, ROLES, SERVICE_ACCOUNTS, SERVICES,
+    NAME, NAMESPACE, ROLES, SERVICE_ACCOUNTS, SERVICES, has_fields,
 };
 use self::placement::{Placement, eligible_zone};
 use crate::patch;
@@ -38,11 +45,47 @@ pub struct IngressFeatures {
     pub acme: bool,
 }
 
-/// The controller that brings the add-on into its desired state.
+/// The duty `ingress`, which brings the add-on and the guards of its routes into their desired state.
 #[derive(Debug, Clone)]
-pub struct IngressController(pub IngressAddon, pub IngressFeatures);
+pub struct IngressDuty(Installer);
 
-impl Controller for IngressController {
+impl IngressDuty {
+    /// Without `traefik.strict`.
+    pub fn new(addon: IngressAddon, features: IngressFeatures) -> Self {
+        Self(Installer { addon, features, is_strict: false })
+    }
+
+    /// Sets `traefik.strict`.
+    pub fn strict(self, is_strict: bool) -> Self {
+        Self(Installer { is_strict, ..self.0 })
+    }
+
+    fn controllers(&self) -> Vec<Arc<dyn Controller>> {
+        let is_enabled = self.0.is_strict && matches!(self.0.addon, IngressAddon::Installed(_));
+        vec![Arc::new(self.0.clone()), Arc::new(Guards { is_enabled })]
+    }
+}
+
+#[async_trait]
+impl Duty for IngressDuty {
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+
+    async fn run(&self, context: DutyContext) {
+        let running = self.controllers().into_iter().map(|controller| run_controller(controller, context.clone()));
+        futures::future::join_all(running).await;
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Installer {
+    addon: IngressAddon,
+    features: IngressFeatures,
+    is_strict: bool,
+}
+
+impl Controller for Installer {
     fn name(&self) -> &'static str {
         "ingress"
     }
@@ -52,7 +95,7 @@ impl Controller for IngressController {
     }
 
     fn watches(&self) -> &'static [&'static str] {
-        match &self.0 {
+        match &self.addon {
             IngressAddon::Installed(_) => &[
                 "nodes",
                 BINDINGS,
@@ -71,7 +114,7 @@ impl Controller for IngressController {
     }
 
     fn woken_by(&self) -> &'static [&'static str] {
-        match &self.0 {
+        match &self.addon {
             IngressAddon::Installed(_) => &[
                 "nodes",
                 BINDINGS,
@@ -104,16 +147,16 @@ impl Controller for IngressController {
                 eligible_zone(previous) != eligible_zone(&event.record)
             }
             ("nodes", _) => true,
-            _ => [NAME, GATEWAY_CLASSES].contains(&&*key.object.name),
+            _ => [NAME, GATEWAY_CLASSES].contains(&&*key.object.name) || RESOURCES.contains(&&*key.object.name),
         };
         if relevant { self.always() } else { Vec::new() }
     }
 
     fn reconcile(&self, context: &ReconcileContext, _key: &ObjectName) -> Reconcile {
         let snapshot = &*context.snapshot;
-        match &self.0 {
+        match &self.addon {
             IngressAddon::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
-            IngressAddon::Installed(options) => install(snapshot, options, self.1),
+            IngressAddon::Installed(options) => install(snapshot, options, self.features, self.is_strict),
             IngressAddon::Removed => {
                 let mut all = manifests::all(&TraefikOptions::default(), &Additions::default(), &Placement::default());
                 all.push(manifests::gateway_class());
@@ -124,11 +167,16 @@ impl Controller for IngressController {
     }
 }
 
-fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatures) -> Reconcile {
+fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatures, is_strict: bool) -> Reconcile {
+    let is_defined = |name: &str| {
+        snapshot.find(DEFINITIONS, "", name).is_some_and(|it| it.object().has_condition("Established", "True"))
+    };
     let mut plan = Reconcile::done();
     let additions = Additions {
         tuned_connections: Feature::IngressTimeouts.is_default_in(features.defaults),
         route: features.acme.then(|| (challenges::ROUTE, challenges::marker(snapshot))),
+        is_strict,
+        has_definitions: RESOURCES.into_iter().all(is_defined),
     };
     let all = manifests::all(options, &additions, &Placement::of(snapshot));
     // Mixing with a user's own Traefik would break both, and could grant it access to all Secrets.
@@ -144,10 +192,9 @@ fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatu
     }
     plan.writes.extend(all.into_iter().filter_map(|manifest| ensure(snapshot, manifest)));
 
-    let definition = snapshot.find(DEFINITIONS, "", GATEWAY_CLASSES);
     if !options.gateway_api {
         plan.writes.extend(remove(snapshot, &manifests::gateway_class()));
-    } else if definition.is_some_and(|record| record.object().has_condition("Established", "True")) {
+    } else if is_defined(GATEWAY_CLASSES) {
         plan.writes.extend(ensure(snapshot, manifests::gateway_class()));
     } else if let Some(record) = snapshot.find(DEPLOYMENTS, NAMESPACE, NAME) {
         let message = "ingress.gatewayApi is set, but the Gateway API's CRDs are not installed";
@@ -184,19 +231,4 @@ fn ensure(snapshot: &Snapshot, mut manifest: Manifest) -> Option<Write> {
 fn remove(snapshot: &Snapshot, manifest: &Manifest) -> Option<Write> {
     let record = stored(snapshot, manifest).filter(|record| is_managed(record) && !record.object().is_terminating())?;
     Some(patch::delete(manifest.resource, record))
-}
-
-fn has_fields(current: &Map<String, Value>, wanted: &Map<String, Value>) -> bool {
-    wanted.iter().all(|(key, wanted)| current.get(key).is_some_and(|current| satisfies(current, wanted)))
-}
-
-/// Equality, except that objects may have further fields, such as defaults.
-fn satisfies(current: &Value, wanted: &Value) -> bool {
-    match (current, wanted) {
-        (Value::Object(current), Value::Object(wanted)) => has_fields(current, wanted),
-        (Value::Array(current), Value::Array(wanted)) => {
-            current.len() == wanted.len() && current.iter().zip(wanted).all(|(left, right)| satisfies(left, right))
-        }
-        _ => current == wanted,
-    }
 }

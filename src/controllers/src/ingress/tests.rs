@@ -1,4 +1,6 @@
+use barque_api::traefik::{self, INGRESS_ROUTES, K3S_LABEL, MIDDLEWARES, TLS_OPTIONS};
 use barque_runtime::DeleteOptions;
+use barque_runtime::ingress::Addon;
 use barque_settings::TRAEFIK_IMAGE;
 
 use super::*;
@@ -140,4 +142,126 @@ fn the_pin_has_the_security_fixes_of_the_series_that_tests_run() {
     let patch = TRAEFIK_IMAGE.strip_prefix("docker.io/library/traefik:v3.7.").unwrap();
     assert!(patch.parse::<u32>().unwrap() >= 20);
     assert!(include_str!("../../../../tests/tools/traefik-image.sh").contains("\nversion=3.7."));
+}
+
+const INGRESSES: &str = "ingresses.networking.k8s.io";
+const USES: &str = "traefik.ingress.kubernetes.io/router.middlewares";
+const OPTIONS: &str = "traefik.ingress.kubernetes.io/router.tls.options";
+
+/// With the first `definitions` of Traefik's CRDs.
+fn with_definitions(is_strict: bool, definitions: usize) -> Cluster {
+    let IngressController(addon, features) = controller(IngressFeatures::default());
+    let mut cluster = Cluster::with(move |_| IngressDuty::new(addon.clone(), features).strict(is_strict).controllers());
+    add_node(&mut cluster, "a1", "a", None);
+    for name in &RESOURCES[..definitions] {
+        cluster.create(DEFINITIONS, json!({"metadata": {"name": name}}));
+        cluster.patch_status(DEFINITIONS, "", name, json!({"conditions": [{"type": "Established", "status": "True"}]}));
+    }
+    cluster.settle();
+    cluster
+}
+
+fn put(cluster: &mut Cluster, storage: &'static str, name: &str, mut object: Value) {
+    (object["metadata"]["namespace"], object["metadata"]["name"]) = (json!("shop"), json!(name));
+    cluster.create(storage, object);
+    cluster.settle();
+}
+
+/// Traefik gives the prefix `/admin` the priority 59, and `/` 33.
+fn ingress(path: &str, kind: &str, annotations: Value) -> Value {
+    let rule = json!({"host": "a.test", "http": {"paths": [{"path": path, "pathType": kind}]}});
+    json!({"metadata": {"annotations": annotations}, "spec": {"rules": [rule]}})
+}
+
+/// The variant of each gap, and then the priorities and TLS options of the guards.
+fn protection(cluster: &Cluster) -> String {
+    let snapshot = cluster.snapshot();
+    let addon = Addon::of(&snapshot).unwrap();
+    let gaps = addon.routes().into_iter().filter_map(|it| addon.gap(it));
+    let mut words: Vec<_> = gaps.map(|it| format!("{it:?}").split(['(', ' ']).next().unwrap().to_owned()).collect();
+    let first = words.len();
+    for guard in cluster.objects(INGRESSES).into_iter().filter(traefik::is_guard) {
+        let shown = traefik::values(&guard, "router.priority").into_iter().chain(guard.annotation(OPTIONS));
+        words.extend(shown.map(str::to_owned));
+    }
+    words[first..].sort();
+    words.join(" ")
+}
+
+#[test]
+fn traefiks_resources_need_the_option_and_all_definitions() {
+    for (is_strict, definitions, expected) in
+        [(false, 10, "NotOptedIn"), (true, 9, "NoDefinition 60"), (true, 10, "58")]
+    {
+        let mut cluster = with_definitions(is_strict, definitions);
+        put(&mut cluster, MIDDLEWARES, "m", json!({"spec": {"ipAllowList": {"sourceRange": ["10.0.0.1/8"]}}}));
+        put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "shop-m@kubernetescrd"})));
+        assert_eq!(protection(&cluster), expected);
+        let template = template(&cluster).to_string();
+        assert_eq!(template.contains("kubernetescrd"), expected == "58");
+        assert_eq!([K3S_LABEL.1, "BARQUE_STRICT"].map(|it| template.contains(it)), [is_strict; 2]);
+    }
+}
+
+#[test]
+fn a_guard_outranks_a_route_whose_restriction_is_not_enforced() {
+    for (annotations, expected) in [
+        (json!({"nginx.ingress.kubernetes.io/proxy-body-size": "1m"}), ""),
+        (json!({"nginx.ingress.kubernetes.io/whitelist-source-range": "0.0.0.0/0"}), ""),
+        (json!({"nginx.ingress.kubernetes.io/whitelist-source-range": "10.0.0.0/8"}), "Ignored 60"),
+        (json!({"nginx.ingress.kubernetes.io/auth-tls-secret": "ca"}), "Ignored 60"),
+        (json!({"nginx.ingress.kubernetes.io/server-snippet": "deny all;"}), "Ignored 60"),
+        (json!({"ingress.kubernetes.io/auth-type": "basic"}), "Ignored 60"),
+        (json!({USES: "retry@file", "kubernetes.io/ingress.class": "nginx"}), "NoClass 60"),
+        (json!({USES: "retry@file", "kubernetes.io/ingress.class": "other"}), ""),
+        (json!({USES: "retry@file", "traefik.ingress.kubernetes.io/router.priority": "1"}), "-1"),
+        (json!({USES: "retry@file", "traefik.ingress.kubernetes.io/router.priority": "x"}), "Malformed 60"),
+        (json!({USES: "retry@file", "traefik.ingress.kubernetes.io/router.entrypoints": "x"}), "NoEntryPoint 60"),
+        (json!({USES: "login@file"}), "Missing 60"),
+        (json!({USES: "login"}), "Missing 60"),
+    ] {
+        let mut cluster = with_definitions(true, 0);
+        cluster.create(INGRESS_CLASSES, json!({"metadata": {"name": "other"}}));
+        put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", annotations.clone()));
+        assert_eq!(protection(&cluster), expected, "{annotations}");
+    }
+}
+
+#[test]
+fn guards_follow_a_chain_to_its_secret_and_go_with_the_option() {
+    let mut cluster = with_definitions(true, 10);
+    put(&mut cluster, MIDDLEWARES, "all", json!({"spec": {"chain": {"middlewares": [{"name": "login"}]}}}));
+    put(&mut cluster, MIDDLEWARES, "login", json!({"spec": {"basicAuth": {"secret": "users"}}}));
+    put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "shop-all@kubernetescrd"})));
+    let rule = json!({"match": "Host(`b`)", "middlewares": [{"name": "all"}]});
+    put(&mut cluster, INGRESS_ROUTES, "route", json!({"spec": {"routes": [rule]}}));
+    assert_eq!(protection(&cluster), "Secret Secret 60");
+    put(&mut cluster, "secrets", "users", json!({"data": {"users": "YTpi"}}));
+    assert_eq!(protection(&cluster), "58");
+    cluster.delete(MIDDLEWARES, "shop", "login", DeleteOptions::default());
+    cluster.settle();
+    assert_eq!(protection(&cluster), "Missing Missing 60");
+    let plan = Guards { is_enabled: false }.reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME));
+    assert_eq!(plan.writes.iter().map(|it| it.resource).collect::<Vec<_>>(), [INGRESSES, INGRESS_ROUTES, SERVICES]);
+}
+
+#[test]
+fn another_ingress_of_the_host_cannot_lift_a_restriction() {
+    for (kind, annotations, alone, together) in [
+        ("Exact", json!({USES: "retry@file"}), "31", "Outranked 34"),
+        (
+            "Prefix",
+            json!({OPTIONS: "shop-o@kubernetescrd"}),
+            "58 shop-o@kubernetescrd",
+            "TlsConflict 60 60 shop-o@kubernetescrd",
+        ),
+        ("Prefix", json!({OPTIONS: "x@file"}), "Missing 60 60 x@file", "Missing 60 60"),
+    ] {
+        let mut cluster = with_definitions(true, 10);
+        put(&mut cluster, TLS_OPTIONS, "o", json!({}));
+        put(&mut cluster, INGRESSES, "admin", ingress("/admin", kind, annotations));
+        assert_eq!(protection(&cluster), alone);
+        put(&mut cluster, INGRESSES, "public", ingress("/", "Prefix", json!({})));
+        assert_eq!(protection(&cluster), together);
+    }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use barque_api::{Object, StatusError};
+use barque_runtime::ingress::{Addon, ROUTES};
 use barque_store::Snapshot;
 use tokio::time::Instant;
 
@@ -72,6 +73,14 @@ impl Pipeline {
             began = ended;
         }
         metrics::step(Step::Validate, request.operation, false, began - first);
+        if !request.context.trusted
+            && request.operation.is_write()
+            && request.subresource.is_empty()
+            && ROUTES.contains(&&*request.target.resource.storage)
+            && let Some(warning) = Addon::of(request.snapshot).and_then(|addon| addon.warning(object))
+        {
+            request.notes.warn(warning);
+        }
         Ok(admitted)
     }
 

@@ -11,6 +11,7 @@
 mod action;
 mod delegated;
 mod hold;
+mod k3s;
 mod order;
 mod ownership;
 mod preflight;

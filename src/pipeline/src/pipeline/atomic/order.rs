@@ -3,6 +3,7 @@
 
 use barque_api::crd;
 use barque_api::quota::QUOTAS;
+use barque_api::traefik::{MIDDLEWARES, TLS_OPTIONS};
 use barque_store::{Key, Snapshot};
 use serde_json::Value;
 
@@ -31,7 +32,7 @@ pub(super) fn phase(key: &Key, document: &Value, snapshot: &Snapshot) -> Phase {
         NAMESPACES => Phase::Namespaces,
         crd::STORAGE => Phase::Definitions,
         QUOTAS => Phase::Quotas,
-        ACCOUNTS | ROLES | "limitranges" | "configmaps" | "secrets" => Phase::Referenced,
+        ACCOUNTS | ROLES | MIDDLEWARES | TLS_OPTIONS | "limitranges" | "configmaps" | "secrets" => Phase::Referenced,
         SERVICES if snapshot.get(key).is_some() => Phase::ExistingServices,
         SERVICES if is_pinned(&document["spec"]) => Phase::PinnedServices,
         CLUSTER_ROLE_BINDINGS => Phase::Rest,

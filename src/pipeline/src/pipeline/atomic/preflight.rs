@@ -3,10 +3,11 @@
 use std::cell::LazyCell;
 
 use barque_api::{Reason, StatusError};
+use barque_runtime::ingress::{Addon, ROUTES};
 
-use super::Item;
 use super::action::Action;
 use super::stage::Stage;
+use super::{Item, k3s};
 use crate::auth::Decision;
 use crate::pipeline::releases::health::{configuration, ports};
 use crate::pipeline::services::SERVICES;
@@ -18,10 +19,18 @@ impl Pipeline {
     pub(super) fn fails_preflight(&self, items: &mut [Item], stage: &Stage) -> bool {
         let snapshot = &stage.snapshot;
         let (before, after) = (LazyCell::new(|| self.forecast(&stage.base)), LazyCell::new(|| self.forecast(snapshot)));
+        let addon = LazyCell::new(|| Addon::of(snapshot));
         for item in &mut *items {
             let Ok(address) = &item.address else { continue };
             let (key, name) = (&address.key, &address.key.object);
             let mut warnings = Vec::from_iter(configuration::left_behind(&stage.base, snapshot, key));
+            if let Some(record) = snapshot.get(key) {
+                warnings.extend(k3s::warnings(snapshot, record));
+                // Admission saw only the objects before this one.
+                if ROUTES.contains(&&*key.resource) {
+                    warnings.extend((*addon).as_ref().and_then(|addon| addon.warning(record.object())));
+                }
+            }
             if let Some(service) = snapshot.get(key).filter(|it| ports::is_balanced(it))
                 && let Some(forecast) = (*after).get(name)
             {

@@ -47,7 +47,7 @@ fn template<'a>(key: &Key, object: &'a Object) -> Option<&'a Value> {
     }
 }
 
-fn pod_spec<'a>(key: &Key, object: &'a Object) -> Option<&'a Value> {
+pub(in crate::pipeline) fn pod_spec<'a>(key: &Key, object: &'a Object) -> Option<&'a Value> {
     match &*key.resource {
         "pods" => object.get(&["spec"]),
         JOBS if has_finished(object) => None,

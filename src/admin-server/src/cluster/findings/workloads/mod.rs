@@ -8,6 +8,7 @@ mod cause;
 mod config;
 mod diagnosis;
 mod pending;
+mod routes;
 mod shortfall;
 #[cfg(test)]
 mod tests;
@@ -75,6 +76,13 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
         health.findings[index].impact = abridged(names);
     }
     health.findings.extend(addon);
+    for (namespace, finding) in routes::check(snapshot) {
+        if health.findings.len() < limit && barque_teams::review::team(snapshot, namespace).is_none() {
+            health.findings.push(finding);
+        } else {
+            applications.push((namespace, finding));
+        }
+    }
     health.applications.extend(fair_share(applications));
 }
 

@@ -272,3 +272,23 @@ fn the_ingress_addon_must_exist_run_and_have_an_address() {
     cluster.node("a", json!({}), "NetworkUnavailable", "False");
     assert!(says(&cluster, "no address"));
 }
+
+#[test]
+fn an_ingress_counts_as_refused_only_once_its_guard_exists() {
+    let (mut cluster, ingresses) = (Cluster::new(), "ingresses.networking.k8s.io");
+    let pod = json!({"containers": [{"name": "c", "env": [{"name": "BARQUE_STRICT"}]}]});
+    let addon = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "barque"}},
+        "spec": {"replicas": 0, "template": {"spec": pod}}});
+    cluster.put("deployments.apps", "kube-system/traefik", addon);
+    cluster.put(ingresses, "shop/admin", json!({"metadata": {"annotations": {"ingress.kubernetes.io/auth-url": "u"}}}));
+    let mut health = cluster.check(0, "IngressUnprotected|");
+    for (generation, is_advisory) in [(5, true), (6, false)] {
+        health.mark_advisory(generation);
+        assert_eq!(health.findings[0].advisory, is_advisory);
+    }
+    let mut guards = barque_runtime::ingress::Addon::of(&cluster.0).map(|it| it.guards(it.routes()[0])).unwrap();
+    cluster.put(ingresses, "kube-system/guard", guards.remove(0).1);
+    cluster.check(0, "IngressRefused|");
+    cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "true"}}}));
+    cluster.check(0, "|IngressRefused");
+}

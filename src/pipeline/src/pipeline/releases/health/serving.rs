@@ -3,6 +3,7 @@
 use barque_api::Object;
 use barque_api::validation::Fields as _;
 use barque_runtime::forecast::Forecasts;
+use barque_runtime::ingress::Addon;
 use barque_store::{Key, ObjectName, Record, Snapshot};
 use serde_json::Value;
 
@@ -222,7 +223,14 @@ impl Scope<'_> {
         let paths = spec.list("rules").iter().flat_map(|rule| rule.at("http").list("paths"));
         let backends = paths.map(|path| path.at("backend")).chain([spec.at("defaultBackend")]);
         let flaws = backends.filter_map(|it| self.backend(ingress.namespace(), it.given("service")?));
-        flaws.chain(self.address(ingress)).collect()
+        flaws.chain(self.protection(ingress)).chain(self.address(ingress)).collect()
+    }
+
+    /// It causes no rollback, because the earlier revision may have no restriction at all.
+    fn protection(&self, ingress: &Object) -> Option<Flaw> {
+        let addon = Addon::of(self.snapshot)?;
+        let why = addon.warning(ingress)?;
+        Some(if addon.is_strict() { Flaw::Outage(why) } else { Flaw::Warning(why) })
     }
 
     fn backend(&self, namespace: &str, backend: &Value) -> Option<Flaw> {

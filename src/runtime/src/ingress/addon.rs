@@ -1,0 +1,183 @@
+//! Whether the add-on enforces what a route asks for.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use barque_api::Object;
+use barque_api::traefik::{self, INGRESS_ROUTES, NAMESPACE, values};
+use barque_api::validation::Fields as _;
+use barque_store::Snapshot;
+
+use super::gap::Gap;
+use super::provider::Provider;
+use super::route::{self, Path};
+
+/// The storage names of routes.
+pub const ROUTES: [&str; 2] = ["ingresses.networking.k8s.io", INGRESS_ROUTES];
+/// The environment variable that the add-on's container has with `traefik.strict`.
+pub const STRICT_MARKER: &str = "BARQUE_STRICT";
+const CLASSES: &str = "ingressclasses.networking.k8s.io";
+pub(super) const NAME: &str = "traefik";
+
+/// The installed add-on, as its Deployment describes it.
+pub struct Addon<'a> {
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) provider: Provider<'a>,
+    by_host: OnceCell<BTreeMap<String, Vec<&'a Object>>>,
+}
+
+fn class(route: &Object) -> &str {
+    let named = route.at("spec").at("ingressClassName").as_str();
+    named.or(route.annotation("kubernetes.io/ingress.class")).filter(|it| !it.is_empty()).unwrap_or(NAME)
+}
+
+impl<'a> Addon<'a> {
+    /// `None` if it is not installed.
+    pub fn of(snapshot: &'a Snapshot) -> Option<Self> {
+        let deployment: &Object = snapshot.find("deployments.apps", NAMESPACE, NAME)?.object();
+        if deployment.label("app.kubernetes.io/managed-by") != Some("barque") {
+            return None;
+        }
+        let container = deployment.at("spec").at("template").at("spec").list("containers").first()?;
+        let is_strict = container.list("env").iter().any(|it| it.text("name") == STRICT_MARKER);
+        Some(Self { snapshot, provider: Provider::new(snapshot, container, is_strict), by_host: OnceCell::new() })
+    }
+
+    /// Whether `traefik.strict` is in effect.
+    pub fn is_strict(&self) -> bool {
+        self.provider.is_strict
+    }
+
+    /// All Ingresses and IngressRoutes but the guards.
+    pub fn routes(&self) -> Vec<&'a Object> {
+        let snapshot = self.snapshot;
+        let all = ROUTES.into_iter().flat_map(|storage| snapshot.list(storage, None));
+        all.map(|record| &**record.object()).filter(|it| !traefik::is_guard(it)).collect()
+    }
+
+    /// Why a route's restrictions are not enforced. `None` if they are, it has none, or it is another controller's.
+    pub fn gap(&self, route: &Object) -> Option<Gap> {
+        if self.must_protect(route) { self.check(route).err() } else { None }
+    }
+
+    /// What the writer of a route is told.
+    pub fn warning(&self, route: &Object) -> Option<String> {
+        let Some(gap) = self.gap(route) else {
+            let unserved = self.provider.check_definitions().err();
+            return unserved.filter(|_| !route::is_ingress(route) && self.is_ours(route)).map(|it| it.to_string());
+        };
+        let effect = if self.can_guard(route) { "requests are refused" } else { "requests may be served to anyone" };
+        Some(format!("its restrictions are not enforced, so {effect}: {gap}"))
+    }
+
+    /// The guard of an IngressRoute is one too, and cannot refer to a TLSOption or a parent in another namespace.
+    pub(super) fn can_guard(&self, route: &Object) -> bool {
+        let stands_alone = || route::tls_options(route).is_none() && route.at("spec").list("parentRefs").is_empty();
+        self.is_strict() && (route::is_ingress(route) || (self.provider.check_definitions().is_ok() && stands_alone()))
+    }
+
+    fn is_ours(&self, route: &Object) -> bool {
+        let named = self.snapshot.find(CLASSES, "", route.at("spec").text("ingressClassName"));
+        let is_alias = named.is_some_and(|it| it.text(&["spec", "controller"]) == "traefik.io/ingress-controller");
+        class(route) == NAME || (is_alias && route::is_ingress(route))
+    }
+
+    /// Also if no controller serves the route, because a shorter path of the add-on would.
+    pub(super) fn must_protect(&self, route: &Object) -> bool {
+        let is_orphan = || {
+            route::is_ingress(route)
+                && self.snapshot.find(CLASSES, "", class(route)).is_none()
+                && route.at("status").at("loadBalancer").list("ingress").is_empty()
+        };
+        let restricts = route::ignored_annotation(route).is_some()
+            || route::tls_options(route).is_some()
+            || !self.middlewares(route).is_ok_and(|it| it.is_empty());
+        restricts && (self.is_ours(route) || is_orphan())
+    }
+
+    /// The references of a route and its backends. Any may restrict access: a missing one cannot be inspected.
+    fn middlewares(&self, route: &Object) -> Result<Vec<String>, Gap> {
+        let (spec, namespace) = (route.at("spec"), route.namespace());
+        if !route::is_ingress(route) {
+            let users = spec.list("routes").iter().flat_map(|it| it.list("services").iter().chain([it]));
+            return users
+                .flat_map(|it| it.list("middlewares"))
+                .map(|it| self.provider.resolve(namespace, it))
+                .collect();
+        }
+        let paths = spec.list("rules").iter().flat_map(|rule| rule.at("http").list("paths"));
+        let backends = paths.map(|path| path.at("backend")).chain(spec.given("defaultBackend"));
+        let services =
+            backends.filter_map(|it| self.snapshot.find("services", namespace, it.at("service").text("name")));
+        let of_services = services.flat_map(|it| values(it.object(), "service.middlewares"));
+        Ok(of_services.chain(values(route, "router.middlewares")).map(str::to_owned).collect())
+    }
+
+    fn check(&self, route: &Object) -> Result<(), Gap> {
+        if !self.is_ours(route) {
+            return Err(Gap::NoClass(class(route).to_owned()));
+        }
+        if !route::is_ingress(route) {
+            self.provider.check_definitions()?;
+            self.provider.resolve(route.namespace(), route.at("spec").at("tls").at("options"))?;
+        }
+        if let Some(gap) = route::ignored_annotation(route).or_else(|| route::malformed_annotation(route)) {
+            return Err(gap);
+        }
+        if self.entry_points(route).is_empty() && !route::entry_points(route).is_empty() {
+            return Err(Gap::NoEntryPoint);
+        }
+        self.provider.check_middlewares(self.middlewares(route)?)?;
+        if let Some(options) = route::tls_options(route) {
+            self.provider.check_tls_options(&options)?;
+            if self.has_tls_conflict(route) {
+                return Err(Gap::TlsConflict);
+            }
+        }
+        let rivals = self.rivals(route);
+        let outranked = self.paths(route).into_iter().find(|path| rivals.iter().any(|it| it.outranks(path)));
+        outranked.map_or(Ok(()), |path| Err(Gap::Outranked(path.entry.text("path").to_owned())))
+    }
+
+    /// Those of a route's entry points that exist.
+    pub(super) fn entry_points<'r>(&self, route: &'r Object) -> Vec<&'r str> {
+        let mut named = route::entry_points(route);
+        named.retain(|name| self.provider.has_flag(&format!("--entrypoints.{name}.")));
+        named
+    }
+
+    pub(super) fn paths<'r>(&self, route: &'r Object) -> Vec<Path<'r>> {
+        route::paths(route, self.provider.has_flag("--providers.kubernetesingress.strictprefixmatching"))
+    }
+
+    /// The other routes that share a host and a listener with this one.
+    fn neighbours(&self, route: &Object) -> Vec<&'a Object> {
+        let by_host = self.by_host.get_or_init(|| {
+            let mut by_host = BTreeMap::<String, Vec<&'a Object>>::new();
+            for other in self.routes().into_iter().filter(|it| self.is_ours(it)) {
+                for host in route::hosts(other) {
+                    by_host.entry(host).or_default().push(other);
+                }
+            }
+            by_host
+        });
+        let all = route::hosts(route).into_iter().filter_map(|host| by_host.get(&host)).flatten();
+        let by_uid: BTreeMap<&str, &'a Object> = all.map(|it| (it.uid(), *it)).collect();
+        by_uid.into_values().filter(|it| it.uid() != route.uid() && route::share_a_listener(it, route)).collect()
+    }
+
+    /// Traefik then uses its default options, which ask for no client certificate.
+    pub(super) fn has_tls_conflict(&self, route: &Object) -> bool {
+        let (own, hosts) = (route::tls_options(route), route::hosts(route));
+        hosts.is_empty()
+            || hosts.contains("*")
+            || self.neighbours(route).into_iter().any(|it| route::tls_options(it) != own)
+    }
+
+    /// The paths of the neighbours that restrict access differently.
+    pub(super) fn rivals(&self, route: &Object) -> Vec<Path<'a>> {
+        let restrictions = |it: &Object| (self.middlewares(it), route::tls_options(it), route::ignored_annotation(it));
+        let own = restrictions(route);
+        self.neighbours(route).into_iter().filter(|it| restrictions(it) != own).flat_map(|it| self.paths(it)).collect()
+    }
+}
