@@ -59,7 +59,7 @@ impl ApiClient {
     /// Sends a request, which must be safe to repeat on another master. The body
     /// of a `PATCH` is a JSON merge patch.
     pub async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, ApiError> {
-        let mut addresses = endpoints(&self.services.borrow());
+        let mut addresses = self.services.borrow().api_endpoints();
         let current = self.current.lock().as_ref().map(|master| master.address);
         addresses.sort_by_cached_key(|address| (Some(*address) != current, rand::random::<u32>()));
         let mut last = ApiError { code: None, message: "the Service default/kubernetes has no endpoints".to_owned() };
@@ -130,15 +130,4 @@ impl ApiClient {
             .build()?;
         Ok(Master { address, credentials, client })
     }
-}
-
-fn endpoints(services: &Services) -> Vec<SocketAddr> {
-    let mut found = Vec::new();
-    for slice in services.get("default", "kubernetes").into_iter().flat_map(|offer| &offer.slices) {
-        for port in slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok()) {
-            let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
-            found.extend(addresses.filter_map(|address| Some(SocketAddr::new(address.parse().ok()?, port))));
-        }
-    }
-    found
 }

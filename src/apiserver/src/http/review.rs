@@ -184,7 +184,11 @@ fn check(kind: &Kind, review: &Object) -> Result<(), StatusError> {
         "TokenReview" => Ok(()),
         _ => {
             let errors = validate(kind, review);
-            if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid(kind.group, kind.kind, "", &errors)) }
+            if errors.is_empty() {
+                return Ok(());
+            }
+            // As upstream, the details name no kind.
+            Err(StatusError { kind: String::new(), ..StatusError::invalid(kind.group, kind.kind, "", &errors) })
         }
     }
 }
