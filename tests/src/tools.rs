@@ -25,6 +25,8 @@ pub const CNI_PLUGINS: Tool = Tool { name: "containernetworking-plugins", file: 
 pub const CURL: Tool = Tool { name: "curl", file: "/usr/bin/curl" };
 /// A current `dockerd`, with the containerd image store.
 pub const DOCKER: Tool = Tool { name: "docker-current", file: "docker-current/bin/dockerd" };
+/// The directory with the jars of the Java client fabric8. `make fabric8` fetches it, and a JDK.
+pub const FABRIC8: Tool = Tool { name: "fabric8", file: "fabric8" };
 /// faketime.
 pub const FAKETIME: Tool = Tool { name: "faketime", file: "/usr/bin/faketime" };
 /// HAProxy.
@@ -47,12 +49,16 @@ pub const NGINX: Tool = Tool { name: "nginx", file: "nginx" };
 pub const OPENSSL: Tool = Tool { name: "openssl", file: "/usr/bin/openssl" };
 /// The ACME server Pebble.
 pub const PEBBLE: Tool = Tool { name: "pebble", file: "pebble/usr/bin/pebble" };
+/// A Python that can import the RFC 5280 linter pkilint.
+pub const PKILINT: Tool = Tool { name: "pkilint", file: "pkilint/bin/python" };
 /// Prometheus.
 pub const PROMETHEUS: Tool = Tool { name: "prometheus", file: "prometheus/usr/bin/prometheus" };
 /// Prometheus' checker of rules.
 pub const PROMTOOL: Tool = Tool { name: "promtool", file: "promtool/usr/bin/promtool" };
-/// A `PYTHONPATH` with Kubernetes' client, Kopf and gRPC.
+/// A `PYTHONPATH` with gRPC, for the system's Python.
 pub const PYTHON: Tool = Tool { name: "python", file: "python" };
+/// A Python that verifies certificates strictly, with Kubernetes' client and Kopf.
+pub const PYTHON_CURRENT: Tool = Tool { name: "python-current", file: "python-current/bin/python" };
 /// rclone.
 pub const RCLONE: Tool = Tool { name: "rclone", file: "rclone/bin/rclone" };
 /// Docker's registry.
