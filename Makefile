@@ -93,7 +93,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 # The headings of `make help`, each with its targets in order.
 HELP := Everyday: dev test build install fix lint check help; \
@@ -177,12 +177,16 @@ dev: dev-check packages ## Start a cluster on this machine (options: make dev AR
 ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
 	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
-clients: packages ## Fetch what tests use: kubectl, Helm, the Python client, Kopf, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, a current Docker, the image of Traefik
+clients: packages ## Fetch what tests use: kubectl, Helm, a current Python with its client and Kopf, pkilint, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, a current Docker, the image of Traefik
 	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
 postgresql-image: packages
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS) postgresql
+
+fabric8: packages
+	@$(call need,python3)
+	@sh tests/tools/clients.sh $(BARQUE_CLIENTS) fabric8
 
 # One more than there are cores, because cluster tests wait much of the time. The limit leaves room in the
 # 32 address ranges of test hosts, and in the machine's inotify instances.
@@ -234,23 +238,24 @@ endif
 
 # What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.
 LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter) \
-  | test(=ingress::a_drill_measures_requests_while_a_host_is_powered_off) | test(=console::the_console_shows_the_cluster_live)
+  | test(=ingress::a_drill_measures_requests_while_a_host_is_powered_off) | test(=console::the_console_shows_the_cluster_live) \
+  | test(=clients::fabric8_survives_the_leaders_death)
 
 test-rest: clients previous ## Fetch all tools, build the last release, and run what CI runs after `make test`
 	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not ($(LONG_TESTS))',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
 
-test-long: clients postgresql-image packages ## Run the four long tests that CI leaves out, among them the tutorial
+test-long: clients postgresql-image fabric8 packages ## Run the long tests that CI leaves out, among them the tutorial
 	$(call compile,--bin barque)
 	$(call nextest,-E '$(LONG_TESTS)')
 
 # The long tests mostly wait, so they run beside the others.
 test-all: ## Run all tests: those of test, test-rest and test-long
 	$(MAKE) test PROFILE=$(PROFILE) CASES=$(CASES)
-	$(MAKE) postgresql-image
+	$(MAKE) postgresql-image fabric8
 	$(MAKE) test-rest CASES=$(CASES) LONG_TESTS='none()'
 
-test-clusters: clients postgresql-image packages ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
+test-clusters: clients postgresql-image fabric8 packages ## Run the tests on clusters that `make test` leaves out (PART=2/6 for a share of them)
 	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not package(barque-simulation)' $(PART:%=--partition count:%))
 

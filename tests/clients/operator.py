@@ -1,6 +1,6 @@
 """An operator written with Kopf, as others write theirs.
 
-    PYTHONPATH=... KUBECONFIG=... python3 -m kopf run --standalone -n NAMESPACE tests/clients/operator.py
+    KUBECONFIG=... python3 -m kopf run --standalone -n NAMESPACE tests/clients/operator.py
 
 It looks after `ships`: each gets a ConfigMap as its manifest, which follows
 the cargo; the status says what was done; before a ship goes, it is struck off

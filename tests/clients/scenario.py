@@ -1,18 +1,22 @@
 """Kubernetes' Python client at its default settings against a cluster.
 
-    PYTHONPATH=... KUBECONFIG=... python3 tests/clients/scenario.py NAMESPACE
+    KUBECONFIG=... python3 -I tests/clients/scenario.py NAMESPACE
 
-The namespace exists. Ends with status 0 and the line `all good`, or with the
+The namespace exists. Prints `kill the leader`, and waits for a line of input.
+Ends with status 0 and the line `all good`, or with the
 traceback of what was not as expected.
 """
 
 import asyncio
+import datetime
 import logging
 import os
+import ssl
 import sys
 import threading
 import time
 
+import urllib3
 from kubernetes import aio, client, config, dynamic, informer, watch
 from kubernetes.client.exceptions import ApiException
 from kubernetes.leaderelection import electionconfig, leaderelection
@@ -41,6 +45,13 @@ def refused(status, action):
         assert error.status == status, error
         return error
     raise AssertionError(f"expected {status}")
+
+
+def strict_verification() -> None:
+    """The synchronous client takes its TLS defaults from urllib3; the asynchronous one and Kopf from Python."""
+    for context in (urllib3.util.create_urllib3_context(), ssl.create_default_context()):
+        assert context.verify_flags & ssl.VERIFY_X509_STRICT, (sys.version, urllib3.__version__)
+    assert client.Configuration.get_default_copy().verify_ssl
 
 
 def discovery():
@@ -142,6 +153,34 @@ def workloads(namespace):
     assert client.NetworkingV1Api().list_namespaced_ingress(namespace).items[0].metadata.name == "web"
 
 
+def events(namespace: str) -> None:
+    api = client.EventsV1Api()
+    event = client.EventsV1Event(
+        metadata=client.V1ObjectMeta(name="inspected"),
+        event_time=datetime.datetime.now(datetime.UTC).replace(microsecond=123456),
+        regarding=client.V1ObjectReference(kind="Deployment", namespace=namespace, name="web"),
+        type="Normal",
+        action="Inspect",
+        reason="Inspected",
+        reporting_controller="example.com/inspector",
+        reporting_instance="inspector-1",
+    )
+    api.create_namespaced_event(namespace, event)
+    # The typed model rejects the null eventTime of an Event that was written through core/v1, also on Kubernetes:
+    # https://github.com/kubernetes-client/python/issues/1616. So the controllers' Events need the dynamic client.
+    (listed,) = api.list_namespaced_event(namespace, field_selector="reason=Inspected").items
+    assert (listed.event_time, listed.regarding.name) == (event.event_time, "web"), listed
+    core_api = client.CoreV1Api()
+    eventually("controllers report", lambda: len(core_api.list_namespaced_event(namespace).items) > 1)
+    resources = dynamic.DynamicClient(client.ApiClient()).resources
+    for version, keys in {
+        "v1": {"eventTime", "firstTimestamp", "lastTimestamp"},
+        "events.k8s.io/v1": {"eventTime", "deprecatedFirstTimestamp", "deprecatedLastTimestamp"},
+    }.items():
+        items = resources.get(api_version=version, kind="Event").get(namespace=namespace).to_dict()["items"]
+        assert len(items) > 1 and all(keys <= item.keys() for item in items), items
+
+
 def access(namespace):
     review = client.AuthorizationV1Api().create_self_subject_access_review(
         client.V1SelfSubjectAccessReview(
@@ -231,7 +270,7 @@ def custom(namespace):
 
 
 def informers(namespace):
-    """The client's own cache follows everything, through lists and watches."""
+    """The client's own cache follows everything, through lists, watches and the leader's death."""
     api = client.CoreV1Api()
     seen = []
     shared = informer.SharedInformer(api.list_namespaced_config_map, namespace=namespace, label_selector="informed")
@@ -249,6 +288,9 @@ def informers(namespace):
         "all changes are there",
         lambda: all((item.data or {}).get("n") == item.metadata.name[2:] for item in shared.cache.list()),
     )
+    assert not [entry for entry in seen if entry[0] == "ERROR"], seen
+    print("kill the leader", flush=True)
+    input()
     api.delete_namespaced_config_map("i-0", namespace)
     # Out of the selector is out of sight.
     api.patch_namespaced_config_map("i-1", namespace, {"metadata": {"labels": {"informed": None}}})
@@ -256,7 +298,6 @@ def informers(namespace):
         "two are gone",
         lambda: sorted(item.metadata.name for item in shared.cache.list()) == ["i-2", "i-3", "i-4"],
     )
-    assert not [entry for entry in seen if entry[0] == "ERROR"], seen
     assert seen.count(("DELETED", "i-0")) == 1 and seen.count(("DELETED", "i-1")) == 1, seen
     # It says much about the end of its own connection.
     logging.getLogger("kubernetes").addHandler(logging.NullHandler())
@@ -331,9 +372,11 @@ def without_threads(namespace):
 def main():
     namespace = sys.argv[1]
     config.load_kube_config()
+    strict_verification()
     discovery()
     core(namespace)
     workloads(namespace)
+    events(namespace)
     access(namespace)
     custom(namespace)
     informers(namespace)

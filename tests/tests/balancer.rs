@@ -32,7 +32,7 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A sample configuration with this machine's addresses in it.
-fn adapted(sample: &str, cluster: &Cluster, port: u16) -> String {
+fn adapted(sample: &str, cluster: &Cluster, port: u16, backups: &[Member]) -> String {
     let mut text = std::fs::read_to_string(workspace_root().join("cluster-configs").join(sample)).unwrap();
     let mut replace = |from: &str, to: &str| {
         assert!(text.contains(from), "{sample} no longer contains {from:?}");
@@ -40,7 +40,8 @@ fn adapted(sample: &str, cluster: &Cluster, port: u16) -> String {
     };
     for (master, number) in cluster.masters().iter().zip(1..) {
         let address = master.url.clone().unwrap().trim_start_matches("https://").to_owned();
-        replace(&format!("10.0.0.{number}:6443"), &address);
+        let role = if backups.iter().any(|backup| backup.name == master.name) { " backup" } else { "" };
+        replace(&format!("10.0.0.{number}:6443"), &format!("{address}{role}"));
     }
     if sample == "haproxy.cfg" {
         replace("bind :6443", &format!("bind 127.0.0.1:{port}"));
@@ -57,18 +58,19 @@ fn adapted(sample: &str, cluster: &Cluster, port: u16) -> String {
 }
 
 /// A running balancer; dropping it ends it.
-struct Balancer {
+pub(super) struct Balancer {
     process: Child,
-    url: String,
+    pub(super) url: String,
     _port: PortRange,
 }
 
 impl Balancer {
-    async fn start(program: &Path, sample: &str, cluster: &Cluster) -> Self {
+    /// The masters in `backups` get connections only while all others are down.
+    pub(super) async fn start(program: &Path, sample: &str, cluster: &Cluster, backups: &[Member]) -> Self {
         let range = PortRange::reserve();
         let port = range.base();
         let path = cluster.scratch().join(sample);
-        std::fs::write(&path, adapted(sample, cluster, port)).unwrap();
+        std::fs::write(&path, adapted(sample, cluster, port, backups)).unwrap();
         let log = std::fs::File::create(cluster.scratch().join("balancer.log")).unwrap();
         let mut command = Command::new(program);
         if sample == "haproxy.cfg" {
@@ -389,7 +391,7 @@ async fn masters_come_and_go(program: &Path, sample: &str, finds_hung_masters: b
     barque_prerequisites::check(runs_pods, "kubectl and Docker, for exec through the load balancer");
     let options = Options { agents: u16::from(runs_pods), ..Options::default() };
     let cluster = Cluster::start(options.config(&config)).await;
-    let balancer = Balancer::start(program, sample, &cluster).await;
+    let balancer = Balancer::start(program, sample, &cluster, &[]).await;
     let client = Client::at(cluster.access(), &balancer.url);
     let namespace = cluster.namespace("balanced").await;
     let traffic = Traffic::start(&cluster, &balancer.url, &namespace).await;

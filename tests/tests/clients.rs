@@ -1,15 +1,19 @@
 //! Clients that others wrote, unmodified and at their default settings:
 //! the newest `kubectl`, Helm, Kubernetes' Python client, an operator on Kopf,
-//! one on controller-runtime, Terraform's provider.
+//! one on controller-runtime, Terraform's provider, and the Java client fabric8.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
 
 use barque_tests::kubectl::{self, Kubectl};
 use barque_tests::wait::eventually_by_command;
-use barque_tests::{Cluster, Options, Suite, process, skip_unless, tools};
+use barque_tests::{Client, Cluster, Member, Options, Suite, eventually, process, skip_unless, tools};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
+
+use crate::balancer::Balancer;
 
 /// How long one call of a client may take.
 const CALL_DEADLINE: Duration = Duration::from_mins(4);
@@ -27,9 +31,7 @@ async fn call(cluster: &Cluster, program: &Path, arguments: &[&str]) -> Called {
         .args(arguments)
         .env("KUBECONFIG", cluster.kubeconfig())
         .env("HOME", &home)
-        .env("HELM_CACHE_HOME", home.join("helm"))
-        .env("PYTHONPATH", tools::PYTHON.path())
-        .env("PYTHONDONTWRITEBYTECODE", "1");
+        .env("HELM_CACHE_HOME", home.join("helm"));
     let output = process::run(command, b"", CALL_DEADLINE).await.unwrap_or_else(|error| panic!("{error}"));
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     Called { success: output.status.success(), text }
@@ -41,20 +43,71 @@ async fn ok(cluster: &Cluster, program: &Path, arguments: &[&str]) -> String {
     called.text
 }
 
+/// HAProxy, with every connection routed to the leader, so that its death breaks them all.
+struct Failover {
+    balancer: Balancer,
+    leader: Member,
+    /// Barque's kubeconfig, in which only the server's address differs.
+    kubeconfig: PathBuf,
+}
+
+impl Failover {
+    async fn prepare(cluster: &Cluster) -> Self {
+        let leader = cluster.leader().await;
+        let mut followers = cluster.masters();
+        followers.retain(|master| master.name != leader.name);
+        let balancer = Balancer::start(&tools::HAPROXY.path(), "haproxy.cfg", cluster, &followers).await;
+        let original = std::fs::read_to_string(cluster.kubeconfig()).unwrap();
+        let kubeconfig = cluster.scratch().join("balanced-kubeconfig");
+        std::fs::write(&kubeconfig, original.replace(&cluster.access().server, &balancer.url)).unwrap();
+        Self { balancer, leader, kubeconfig }
+    }
+
+    /// Returns once a linearizable read succeeds through the balancer again.
+    async fn kill_leader(&self, cluster: &Cluster) {
+        cluster.kill(&self.leader).await;
+        let client = Client::at(cluster.access(), &self.balancer.url);
+        eventually("another master serves", || async {
+            let response = client.get("/api/v1/namespaces/default").await.map_err(|error| error.to_string())?;
+            if response.status == 200 { Ok(()) } else { Err(response.text()) }
+        })
+        .await;
+    }
+
+    async fn heal(self, cluster: &Cluster) {
+        let restarted = cluster.restart(&self.leader.name).await;
+        cluster.await_ready(&restarted).await;
+    }
+}
+
+/// Runs a script of `tests/clients`, and kills the leader when the script asks for it.
+async fn scenario(cluster: &Cluster, mut interpreter: Command, script: &str) {
+    let namespace = cluster.namespace("scenario").await;
+    let failover = Failover::prepare(cluster).await;
+    interpreter.arg(barque_tests::workspace_root().join("tests/clients").join(script)).arg(&namespace);
+    interpreter.env("KUBECONFIG", &failover.kubeconfig).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = interpreter.kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut next_line = async || tokio::time::timeout(CALL_DEADLINE, lines.next_line()).await.unwrap().unwrap();
+    assert_eq!(next_line().await.as_deref(), Some("kill the leader"), "{script}");
+    failover.kill_leader(cluster).await;
+    child.stdin.as_mut().unwrap().write_all(b"\n").await.unwrap();
+    let verdict = next_line().await;
+    failover.heal(cluster).await;
+    assert_eq!(verdict.as_deref(), Some("all good"), "{script}");
+}
+
 /// One cluster for all of them: each works in namespaces of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_clients() {
     // Before the cluster starts, because a download can take minutes.
-    let [has_python, has_helm, has_newest, has_tofu, has_argocd] =
-        [tools::PYTHON, tools::HELM, tools::KUBECTL, tools::TOFU, tools::ARGOCD].map(|tool| tool.available());
+    let [has_python, has_haproxy, has_helm, has_newest, has_tofu, has_argocd] =
+        [tools::PYTHON_CURRENT, tools::HAPROXY, tools::HELM, tools::KUBECTL, tools::TOFU, tools::ARGOCD]
+            .map(|tool| tool.available());
     let cluster = Cluster::start(Options::simulated(3)).await;
     cluster.await_nodes(3).await;
     let mut suite = Suite::new();
     crate::kube_rs::cases(&mut suite, &cluster).await;
-    if has_python {
-        suite.case("Kubernetes' Python client", python(&cluster)).await;
-        suite.case("an operator written with Kopf", operator(&cluster)).await;
-    }
     if has_helm {
         suite.case("helm: install, upgrade, rollback, uninstall", helm(&cluster)).await;
     }
@@ -67,7 +120,23 @@ async fn foreign_clients() {
     if has_argocd {
         suite.case("an operator on controller-runtime", an_operator_on_controller_runtime(&cluster)).await;
     }
+    // Last, because a failure can leave a master dead.
+    if has_python && has_haproxy {
+        suite.case("Kubernetes' Python client", python(&cluster)).await;
+        suite.case("an operator written with Kopf", operator(&cluster)).await;
+    }
     suite.finish();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fabric8_survives_the_leaders_death() {
+    if !(tools::FABRIC8.available() && tools::HAPROXY.available()) {
+        return;
+    }
+    let cluster = Cluster::start(Options::simulated(1)).await;
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(tools::FABRIC8.path().join("*"));
+    scenario(&cluster, java, "Scenario.java").await;
 }
 
 /// OpenTofu runs the provider. A plan after each step has to be empty: the
@@ -143,10 +212,10 @@ async fn an_operator_on_controller_runtime(cluster: &Cluster) {
 }
 
 async fn python(cluster: &Cluster) {
-    let namespace = cluster.namespace("python").await;
-    let script = barque_tests::workspace_root().join("tests/clients/scenario.py");
-    let text = ok(cluster, Path::new("python3"), &[&script.display().to_string(), &namespace]).await;
-    assert!(text.ends_with("all good\n"), "{text}");
+    let mut python = Command::new(tools::PYTHON_CURRENT.path());
+    // Otherwise `operator.py` beside the script would hide the standard module.
+    python.arg("-I");
+    scenario(cluster, python, "scenario.py").await;
 }
 
 /// What its users expect of an operator: objects follow a custom resource, its
@@ -154,18 +223,18 @@ async fn python(cluster: &Cluster) {
 async fn operator(cluster: &Cluster) {
     skip_unless!(kubectl::available(), "kubectl");
     let namespace = cluster.namespace("fleet").await;
-    let k = Kubectl::new(cluster).namespace(&namespace);
+    let failover = Failover::prepare(cluster).await;
+    let k = Kubectl::with_kubeconfig(&failover.kubeconfig, cluster.scratch()).namespace(&namespace);
     k.apply(SHIPS).await;
     k.ok("wait --for=condition=Established crd/ships.fleet.example.com --timeout=60s").await;
     k.ok("create configmap register").await;
     k.apply("apiVersion: fleet.example.com/v1\nkind: Ship\nmetadata: {name: early}\nspec: {cargo: salt}\n").await;
     let script = barque_tests::workspace_root().join("tests/clients/operator.py");
-    let mut command = Command::new("python3");
+    let mut command = Command::new(tools::PYTHON_CURRENT.path());
     command
         .args(["-m", "kopf", "run", "--standalone", "--quiet", "-n", &namespace])
         .arg(&script)
-        .env("KUBECONFIG", cluster.kubeconfig())
-        .env("PYTHONPATH", tools::PYTHON.path())
+        .env("KUBECONFIG", &failover.kubeconfig)
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .kill_on_drop(true);
     let mut operator = command.spawn().unwrap();
@@ -184,6 +253,12 @@ async fn operator(cluster: &Cluster) {
     k.apply("apiVersion: fleet.example.com/v1\nkind: Ship\nmetadata: {name: late}\nspec: {cargo: tar}\n").await;
     holds("the second ship is registered", "register", "late", "at sea").await;
     k.ok("wait --for=jsonpath={.status.created.manifest}=late-manifest ship/late --timeout=60s").await;
+    eventually_by_command("the operator tells what it does", || async {
+        let events = k.ok("get events --field-selector involvedObject.kind=Ship,reason=Registered -o name").await;
+        if events.lines().count() == 2 { Ok(()) } else { Err(events) }
+    })
+    .await;
+    failover.kill_leader(cluster).await;
     k.args(&["patch", "ship", "late", "--type=merge", "-p", r#"{"spec":{"cargo":"tea"}}"#]).await.ok();
     holds("the manifest follows the cargo", "late-manifest", "cargo", "tea").await;
     k.ok("wait --for=jsonpath={.status.cargo}=tea ship/late --timeout=60s").await;
@@ -192,11 +267,6 @@ async fn operator(cluster: &Cluster) {
     k.ok("delete ship late --timeout=60s").await;
     holds("the ship is struck off", "register", "late", "").await;
     k.ok("wait --for=delete configmap/late-manifest --timeout=60s").await;
-    eventually_by_command("the operator tells what it does", || async {
-        let events = k.ok("get events --field-selector involvedObject.kind=Ship,reason=Registered -o name").await;
-        if events.lines().count() == 2 { Ok(()) } else { Err(events) }
-    })
-    .await;
     assert!(operator.try_wait().unwrap().is_none(), "the operator has given up");
     operator.kill().await.unwrap();
     // Without it nobody takes the finalizer away.
@@ -204,6 +274,7 @@ async fn operator(cluster: &Cluster) {
     assert_ne!(k.ok("get ship early -o jsonpath={.metadata.deletionTimestamp}").await, "");
     k.args(&["patch", "ship", "early", "--type=merge", "-p", r#"{"metadata":{"finalizers":null}}"#]).await.ok();
     k.ok("wait --for=delete ship/early --timeout=60s").await;
+    failover.heal(cluster).await;
 }
 
 const SHIPS: &str = r"
