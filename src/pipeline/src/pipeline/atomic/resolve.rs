@@ -10,6 +10,7 @@ use barque_api::{Reason, Registry, StatusError, names, removed};
 use barque_store::{Key, Snapshot};
 use serde_json::Value;
 
+use super::k3s;
 use crate::admission::NAMESPACES;
 use crate::auth::Attributes;
 use crate::outbound::aggregated_by;
@@ -111,6 +112,6 @@ fn address(
 const MAX_PLURAL_BYTES: usize = 63;
 
 pub(super) fn unknown_kind(api_version: &str, kind: &str) -> StatusError {
-    let unknown = || format!("no kind {kind:?} is served in version {api_version:?}");
+    let unknown = || format!("no kind {kind:?} is served in version {api_version:?}{}", k3s::kind_hint(api_version));
     StatusError::new(Reason::NotFound, removed::hint(api_version, kind).unwrap_or_else(unknown))
 }
