@@ -163,7 +163,12 @@ impl Firewall {
         }
         self.to_reset = if reset_connections { dead.dispensable(&self.services) } else { BTreeSet::new() };
         self.masters_to_reset = if reset_connections { dead.masters().clone() } else { BTreeSet::new() };
-        let resets = if self.masters_to_reset.is_empty() { Fragment::default() } else { masters::resets() };
+        // A master that is also a node may be found dead as a node first.
+        let resets = if self.masters_to_reset.is_empty() && self.to_reset.is_empty() {
+            Fragment::default()
+        } else {
+            masters::resets()
+        };
         self.ruleset.put(masters::owner(), resets);
         self.render_avoided();
     }
@@ -196,7 +201,7 @@ impl Firewall {
         let avoided = std::mem::take(&mut self.to_reset);
         let masters = std::mem::take(&mut self.masters_to_reset);
         if !avoided.is_empty() || !masters.is_empty() {
-            conntrack::delete(move |flow| {
+            conntrack::reset(move |flow| {
                 flow.to != flow.endpoint && (avoided.contains(&flow.endpoint.ip()) || masters.contains(&flow.endpoint))
             })
             .await;

@@ -10,6 +10,7 @@
 pub mod addresses;
 pub mod attachments;
 pub mod balancer;
+mod checksum;
 pub mod cni;
 mod dead_masters;
 pub mod dead_peers;

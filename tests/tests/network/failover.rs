@@ -162,6 +162,8 @@ async fn traffic_and_pods_leave_a_dead_machine() {
 
     hosts.bed().power_off(&leader).unwrap();
     serves(&hosts, last).await;
+    let idle = futures::future::select_all(open.iter().map(|stream| Box::pin(stream.readable())));
+    assert!(timeout(REQUEST_TIMEOUT, idle).await.is_ok(), "no idle connection was reset");
     let mut resets = 0;
     for stream in open {
         let result = timeout(REQUEST_TIMEOUT, get(stream)).await.expect("an open connection does not hang");

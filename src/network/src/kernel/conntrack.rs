@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use nix::libc::{AF_INET, AF_INET6, IPPROTO_UDP};
 
+use super::challenge;
 use super::nfnetlink::{ACK, DUMP, Socket, find, nested};
 use crate::rules::{ANY_PORT, UdpTargets};
 
@@ -55,24 +56,41 @@ impl Flow {
 /// Deletes matching entries, off the async threads. A failure is only logged: the
 /// entries also expire.
 pub async fn delete(matches: impl Fn(&Flow) -> bool + Send + 'static) {
-    let deleted = tokio::task::spawn_blocking(move || delete_now(&matches)).await;
+    delete_then(matches, |_| ()).await;
+}
+
+/// As [`delete`], and makes TCP clients send at once, so that those that only wait get their reset too.
+pub async fn reset(matches: impl Fn(&Flow) -> bool + Send + 'static) {
+    delete_then(matches, |flow| {
+        if !flow.is_udp
+            && let Err(error) = challenge::provoke(flow.to, flow.client)
+        {
+            tracing::debug!(%error, client = %flow.client, "connection is reset only when its client sends");
+        }
+    })
+    .await;
+}
+
+async fn delete_then(matches: impl Fn(&Flow) -> bool + Send + 'static, then: fn(&Flow)) {
+    let deleted = tokio::task::spawn_blocking(move || delete_now(&matches, then)).await;
     if let Err(error) = deleted.unwrap_or_else(|error| Err(io::Error::other(error))) {
         tracing::warn!(%error, "cannot delete stale conntrack entries");
     }
 }
 
-fn delete_now(matches: &dyn Fn(&Flow) -> bool) -> io::Result<()> {
+fn delete_now(matches: &dyn Fn(&Flow) -> bool, then: fn(&Flow)) -> io::Result<()> {
     let socket = Socket::open()?;
     let mut found = Vec::new();
     socket.request(GET, DUMP, 0, &[], |entry| {
         if let Some((flow, original)) = parse(entry).filter(|(flow, _)| matches(flow)) {
-            found.push((if flow.to.is_ipv4() { AF_INET } else { AF_INET6 }, nested(ORIGINAL, original)));
+            found.push((flow, nested(ORIGINAL, original)));
         }
     })?;
-    for (family, original) in found {
+    for (flow, original) in found {
+        let family = if flow.to.is_ipv4() { AF_INET } else { AF_INET6 };
         match socket.request(DELETE, ACK, family as u8, &original, |_| ()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
+            _ => then(&flow),
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! The interfaces to the kernel: netlink, sysctls, `nft`, `iptables` and `wg`.
 
+mod challenge;
 pub mod conntrack;
 pub mod iptables;
 pub mod netlink;

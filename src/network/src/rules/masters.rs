@@ -19,7 +19,7 @@ pub fn resets() -> Fragment {
     // A reset to a Pod on a bridge would not be translated back, so those are left to the live master.
     for (name, source) in [("forward", format!("iifname \"{POD_PREFIX}*\" ")), ("output", String::new())] {
         let [v4, v6] = Family::BOTH.map(|ip| format!("{source}{unknown} {ip} daddr . tcp dport @api/{ip} goto refuse"));
-        out.chain(&format!("reset-api-{name}"), &[hook("filter", name, -30), v4, v6]);
+        out.chain(format!("reset-api-{name}"), &[hook("filter", name, -30), v4, v6]);
     }
     out
 }

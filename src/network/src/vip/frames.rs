@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use crate::checksum::checksum;
+
 pub type Mac = [u8; 6];
 
 /// EtherType of claims: IEEE 802's Local Experimental EtherType 1.
@@ -41,14 +43,6 @@ pub fn announcement(from: Mac, address: IpAddr) -> Vec<u8> {
             ethernet([0x33, 0x33, 0, 0, 0, 1], from, 0x86dd, &packet)
         }
     }
-}
-
-/// The Internet checksum (RFC 1071) of an even number of bytes.
-fn checksum(bytes: &[u8]) -> u16 {
-    !bytes.as_chunks::<2>().0.iter().fold(0_u16, |sum, word| {
-        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));
-        sum + u16::from(carry)
-    })
 }
 
 /// Frames that tell other machines which addresses this one holds, with their epochs.
