@@ -8,6 +8,8 @@ use serde_json::{Map, Value};
 use super::set::{self, Set};
 use crate::schema::{Field, ListKind, Type, TypeDef, Zero};
 
+static NULL: Value = Value::Null;
+
 /// How server-side apply sees a value.
 pub(super) enum Atom<'a> {
     /// Owned as a whole.
@@ -144,7 +146,7 @@ impl Node {
 }
 
 /// What Kubernetes has where a field of a built-in kind is not given: structs by
-/// value are always there, if only as `{}`, and so are lists and zeros that it never
+/// value are always there, if only as `{}`, and so are nulls, lists and zeros that it never
 /// leaves out.
 fn stand_in(field: &Field) -> Option<&'static Value> {
     static STRUCT: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));
@@ -157,9 +159,22 @@ fn stand_in(field: &Field) -> Option<&'static Value> {
         Type::String if field.zero == Zero::Written => Some(&TEXT),
         Type::Integer | Type::Int32 | Type::Int64 if field.zero == Zero::Written => Some(&NUMBER),
         Type::Boolean if field.zero == Zero::Written => Some(&FLAG),
-        Type::List { kind: ListKind::Map(_), .. } if field.required || field.zero == Zero::Null => Some(&LIST),
+        _ if field.zero == Zero::Null => Some(&NULL),
+        Type::List { kind: ListKind::Map(_), .. } if field.required => Some(&LIST),
         _ => None,
     }
+}
+
+/// Whether a path ends in a field that is served as null when it is unset.
+pub(super) fn is_nullable(path: &[String], def: &TypeDef) -> bool {
+    let Some((first, rest)) = path.split_first() else { return false };
+    let Some(field) = first.strip_prefix("f:").and_then(|name| def.field(name)) else { return false };
+    let (inner, rest) = match (&field.ty, rest) {
+        (_, []) => return field.zero == Zero::Null,
+        (Type::List { items, .. }, [_, below @ ..]) => (items.as_struct(), below),
+        (ty, below) => (ty.as_struct(), below),
+    };
+    inner.is_some_and(|inner| is_nullable(rest, inner))
 }
 
 fn leaf(left: Option<&Value>, right: Option<&Value>) -> Node {
@@ -186,7 +201,7 @@ fn compare_values(left: Option<&Value>, right: Option<&Value>, ty: Option<&Type>
         Atom::Leaf => leaf(left, right),
         Atom::Struct(_) | Atom::Map(_) => {
             let (l, r) = (left.and_then(Value::as_object), right.and_then(Value::as_object));
-            if l.is_none_or(Map::is_empty) && r.is_none_or(Map::is_empty) {
+            if left.is_some() == right.is_some() && l.is_none_or(Map::is_empty) && r.is_none_or(Map::is_empty) {
                 return leaf(left, right);
             }
             let mut node = match atom {
@@ -256,6 +271,12 @@ fn compare_maps(
     }
     for (added, r) in rights {
         visit(added, None, Some(r));
+    }
+    // A struct is added or removed together with its nulls, which are not stored.
+    if let Some((def, only)) = def.zip(left.xor(right)) {
+        for field in def.fields.iter().filter(|field| field.zero == Zero::Null && !only.contains_key(&field.name)) {
+            visit(&field.name, left.map(|_| &NULL), right.map(|_| &NULL));
+        }
     }
     node
 }

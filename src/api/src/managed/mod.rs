@@ -19,6 +19,7 @@ mod validate;
 mod versions;
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -215,6 +216,11 @@ pub fn update(live: Option<&Object>, new: &mut Object, write: &Write<'_>) {
         // Tracking was reset, or never begun.
         return;
     }
+    if !untouched {
+        for entry in &mut entries {
+            set::normalize(&mut entry.fields);
+        }
+    }
     let other = Other::among(&mut entries, new);
     let losses = Losses::new(changes, other.as_ref(), live, new, write);
     track_update(&mut entries, losses, write, new.api_version());
@@ -371,11 +377,18 @@ fn check_conflicts(
     live: &Object,
     write: &Write<'_>,
 ) -> Result<(), StatusError> {
+    // An update owns the nulls that it left unset. Unlike upstream they cause no conflict,
+    // because earlier releases accept an apply that sets them.
+    let present = LazyCell::new(|| set::with_named(&field_set(&live.0, write.typedef), write.typedef));
+    let is_unset =
+        |path: &[String]| write.typedef.is_some_and(|def| compare::is_nullable(path, def)) && !set::has(&present, path);
     let mut conflicts = Vec::new();
     for entry in entries {
         let shared = set::intersection(&entry.fields, &losses.of(entry).taken);
         set::paths(&shared, &mut |path| {
-            conflicts.push(Conflict { manager: entry.describe(), path: path.to_vec() });
+            if entry.operation == Operation::Apply || !is_unset(path) {
+                conflicts.push(Conflict { manager: entry.describe(), path: path.to_vec() });
+            }
         });
     }
     if !conflicts.is_empty()

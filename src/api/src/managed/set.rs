@@ -28,6 +28,17 @@ pub(super) fn mark(node: &mut Set) {
     }
 }
 
+/// Rewrites each member without children as an empty map.
+pub(super) fn normalize(set: &mut Set) {
+    for node in set.values_mut().filter_map(Value::as_object_mut) {
+        if has_children(node) {
+            normalize(node);
+        } else {
+            node.clear();
+        }
+    }
+}
+
 /// Adds everything of `other` to `set`.
 pub(super) fn unite(set: &mut Set, other: Set) {
     if set.is_empty() {

@@ -181,7 +181,8 @@ fn status_has_entries_of_its_own() {
         (
             format!("controller Update status {NOON}"),
             json!({"f:status": {"f:conditions": {".": {}, "k:{\"type\":\"Available\"}":
-                {".": {}, "f:status": {}, "f:type": {}}}, "f:replicas": {}}})
+                {".": {}, "f:lastTransitionTime": {}, "f:lastUpdateTime": {}, "f:status": {}, "f:type": {}}},
+                "f:replicas": {}}})
         )
     );
 }
@@ -596,7 +597,7 @@ fn nobody_owns_the_list_of_the_conditions_of_a_definition() {
         |status: Value| of_kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", json!({"status": status}));
     let (live, new) = (definition(json!({})), definition(json!({"conditions": [{"type": "A"}]})));
     let changes = Write { subresource: "status", ..write_of("a", &new) }.changes(Some(&live.0), &new.0);
-    let owned = json!({"f:status": {"f:conditions": {"k:{\"type\":\"A\"}": {".": {}, "f:type": {}}}}});
+    let owned = json!({"f:status": {"f:conditions": {"k:{\"type\":\"A\"}": {".": {}, "f:lastTransitionTime": {}, "f:type": {}}}}});
     assert_eq!(Value::Object(changes.added), owned);
 }
 
@@ -697,4 +698,39 @@ fn the_spec_of_a_certificate_request_has_no_manager() {
     update(None, &mut request, &write);
     let fields = &request.0["metadata"]["managedFields"][0]["fieldsV1"];
     assert!(fields["f:metadata"].is_object() && fields["f:spec"].is_null(), "{fields}");
+}
+
+#[test]
+fn an_update_owns_unset_nulls_without_blocking_an_apply() {
+    let by = |manager| Write { typedef: builtin().kind("", "v1", "Event"), ..write(manager, MORNING) };
+    let event = |series: Value| object(json!({"apiVersion": "v1", "kind": "Event", "series": series}));
+    let mut unset = event(json!({}));
+    update(None, &mut unset, &by("ann"));
+    assert_eq!(summary(&unset)[0].1, json!({"f:series": {".": {}, "f:lastObservedTime": {}}}));
+
+    let config = event(json!({"lastObservedTime": "2026-11-24T08:00:00.000000Z"}));
+    let applied = apply(Some(&unset), &config, &by("bob"), false).expect("no conflict");
+    assert_eq!(summary(&applied)[1].1, json!({"f:series": {}}));
+
+    let mut timed = event(json!({"lastObservedTime": "2026-11-24T09:00:00.000000Z"}));
+    update(Some(&unset), &mut timed, &by("ann"));
+    assert_eq!(apply(Some(&timed), &config, &by("bob"), false).expect_err("it is set").reason, Reason::Conflict);
+
+    let mut cleared = event(json!({}));
+    update(Some(&timed), &mut cleared, &by("kim"));
+    assert_eq!(summary(&cleared)[1].1, json!({"f:series": {"f:lastObservedTime": {}}}));
+
+    let mut removed = cleared.clone();
+    removed.remove(&["series"]);
+    update(Some(&cleared), &mut removed, &by("kim"));
+    assert!(managed(&removed).is_empty(), "{removed:?}");
+}
+
+#[test]
+fn a_set_that_a_client_writes_is_normalized() {
+    let live = created("ann", deployment(json!({"replicas": 1})));
+    let mut new = live.clone();
+    new.metadata_mut()["managedFields"][0]["fieldsV1"]["f:spec"]["f:replicas"] = json!({".": {}});
+    update(Some(&live), &mut new, &write("bob", NOON));
+    assert_eq!(new, live);
 }
