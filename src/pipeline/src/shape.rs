@@ -122,6 +122,18 @@ pub(crate) fn scale_at(row: &Resource, object: &Object, version: &str) -> Object
     Object::from_value(scale).unwrap_or_default()
 }
 
+/// The `managedFields` of an object's Scale: the entries that own its replicas.
+pub(crate) fn scale_managers(row: &Resource, object: &Object) -> Vec<Value> {
+    let path = replicas_path(row);
+    let mut entries = object.get(&["metadata", "managedFields"]).and_then(Value::as_array).cloned().unwrap_or_default();
+    entries.retain(|entry| path.iter().fold(&entry["fieldsV1"], |set, name| &set[format!("f:{name}")]).is_object());
+    for entry in &mut entries {
+        entry["apiVersion"] = json!("autoscaling/v1");
+        entry["fieldsV1"] = json!({"f:spec": {"f:replicas": {}}});
+    }
+    entries
+}
+
 /// Where an object says how many replicas it wants.
 pub(crate) fn replicas_path(row: &Resource) -> Vec<&str> {
     match row.custom().and_then(|custom| custom.version().scale.as_ref()) {

@@ -12,13 +12,14 @@ use barque_api::kinds::resources::{Amounts, amounts};
 use barque_api::quota::{QUOTAS, UNCHARGED, changes_scope, charges_updates, in_scope, unnamed, usage, uses};
 use barque_api::validation::Fields as _;
 use barque_api::world::World;
-use barque_api::{Object, StatusError};
+use barque_api::{Object, StatusError, managed};
 use barque_store::{Draft, Op, Precondition};
 use barque_teams::advice::Advice;
 use serde_json::{Value, json};
 
 use super::PODS;
 use crate::request::{Admission, AdmissionRequest, Admitted, Operation};
+use crate::shape::builtin_shape;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 
@@ -28,6 +29,19 @@ pub(super) struct ResourceQuota {
 }
 
 impl ResourceQuota {
+    /// Records a charge in `managedFields`, under upstream's manager name.
+    fn own_charge(&self, quota: &Object, charged: &mut Object) {
+        let write = managed::Write {
+            manager: "kube-apiserver",
+            subresource: "status",
+            typedef: builtin_shape(quota),
+            has_status: true,
+            status_keeps: &[],
+            now: self.world.now(),
+        };
+        managed::update(Some(quota), charged, &write);
+    }
+
     pub(super) fn new(world: World) -> Self {
         Self { world }
     }
@@ -144,6 +158,7 @@ impl Admission for ResourceQuota {
                 all.insert(name.clone(), json!(total(name, *amount).to_string()));
             }
             charged.set(&["status", "used"], Value::Object(all));
+            self.own_charge(quota, &mut charged);
             admitted.conditions.push(Precondition::Revision(record.key().clone(), record.revision()));
             admitted.ops.push(Op::Put(record.key().clone(), Draft::encode(&charged)));
         }

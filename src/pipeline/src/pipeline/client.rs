@@ -56,6 +56,9 @@ impl PipelineClient {
                 pipeline.replace_status(&context, &target, version, &status).await?
             }
             WriteKind::Patch(body) => patch(Door::Main, PatchType::Merge, body).await?,
+            WriteKind::PatchStatus(body) if source.0 == "flowschema" => {
+                Box::pin(apply_dangling(pipeline, &context, &target, body)).await?
+            }
             WriteKind::PatchStatus(body) => patch(Door::Status, PatchType::Merge, body).await?,
             WriteKind::StrategicPatchStatus(body) => patch(Door::Status, PatchType::Strategic, body).await?,
             WriteKind::PatchPart { part, patch: body } => {
@@ -72,6 +75,24 @@ impl PipelineClient {
         };
         Ok(written.record)
     }
+}
+
+/// Writes the FlowSchema controller's status patch as upstream does: as a forced apply of its
+/// one condition. [`WriteKind`] cannot express an apply.
+async fn apply_dangling(
+    pipeline: &Pipeline,
+    context: &RequestContext,
+    target: &Target,
+    mut body: Value,
+) -> Result<Written, StatusError> {
+    body["apiVersion"] = json!(target.resource.api_version());
+    body["kind"] = json!(target.resource.kind);
+    if let Some(conditions) = body["status"]["conditions"].as_array_mut() {
+        conditions.retain(|condition| condition["type"] == "Dangling");
+    }
+    let field_manager = Arc::from("api-priority-and-fairness-config-consumer-v1");
+    let context = RequestContext { field_manager, force: true, ..context.clone() };
+    pipeline.patch(&context, target, Door::Status, &Patch { kind: PatchType::Apply, body }).await
 }
 
 fn delete_options(options: barque_runtime::DeleteOptions) -> DeleteOptions {

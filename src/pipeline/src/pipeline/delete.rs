@@ -47,7 +47,10 @@ impl Pipeline {
     ) -> Result<Written, StatusError> {
         let context = &context.for_one_operation();
         self.authorize_target(context, "delete", target, "")?;
-        let written = self.delete_authorized(context, &self.storage_target(target), options).await?;
+        let mut written = self.delete_authorized(context, &self.storage_target(target), options).await?;
+        if written.removed && !context.trusted && &*target.resource.storage == "pods" {
+            written.record = removed_pod(written.record, options, self.world.now());
+        }
         self.shown_written(target, written).await
     }
 
@@ -161,6 +164,21 @@ impl Pipeline {
     }
 }
 
+/// The response for a Pod that was removed in one write. Upstream marks it first, and returns that version.
+fn removed_pod(record: Arc<Record>, options: &DeleteOptions, now: Timestamp) -> Arc<Record> {
+    let mut pod = Arc::unwrap_or_clone(record.object_once());
+    // A retry of a deletion that only marked the Pod gets the first response.
+    if pod_grace(&pod, options) > 0 || pod.integer(&["metadata", "deletionGracePeriodSeconds"]) == Some(0) {
+        return record;
+    }
+    if !pod.is_terminating() && pod.generation() > 0 {
+        pod.set(&["metadata", "generation"], json!(pod.generation() + 1));
+    }
+    pod.set(&["metadata", "deletionTimestamp"], json!(format_time(now)));
+    pod.set(&["metadata", "deletionGracePeriodSeconds"], json!(0));
+    Arc::new(Record::seal(record.key().clone(), &Draft::encode(&pod), record.revision()))
+}
+
 /// Adds the removal of a record and of what it holds.
 fn plan_removal(target: &Target, snapshot: &Snapshot, record: &Record, plan: &mut Plan) {
     plan.removed = true;
@@ -260,7 +278,7 @@ fn decide(storage: &str, old: &Object, options: &DeleteOptions, now: Timestamp) 
         new.set(&["metadata", "deletionGracePeriodSeconds"], json!(grace));
     }
     if old.generation() > 0 {
-        new.set(&["metadata", "generation"], json!(old.generation() + 1));
+        new.set(&["metadata", "generation"], json!(old.generation().saturating_add(1)));
     }
     if storage == "namespaces" {
         new.set(&["status", "phase"], json!("Terminating"));

@@ -10,15 +10,8 @@ use super::{Door, Memo, RequestContext, Target};
 /// Longest base of a generated name: room for the suffix within 63.
 const MAX_GENERATE_BASE: usize = 58;
 /// What a new object has of the server only.
-const SYSTEM_FIELDS: &[&str] = &[
-    "uid",
-    "creationTimestamp",
-    "deletionTimestamp",
-    "deletionGracePeriodSeconds",
-    "selfLink",
-    "resourceVersion",
-    "generation",
-];
+const SYSTEM_FIELDS: &[&str] =
+    &["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "resourceVersion"];
 /// Said when an object names another namespace than its request.
 const OTHER_NAMESPACE: &str = "the namespace of the provided object does not match the namespace sent on the request";
 /// Length of a generated suffix.
@@ -105,6 +98,10 @@ pub(super) fn wipe_new(object: &mut Object) {
     let metadata = object.metadata_mut();
     for field in SYSTEM_FIELDS {
         metadata.remove(*field);
+    }
+    // As upstream, a kind that does not count generations keeps the client's.
+    if metadata.get("generation").and_then(Value::as_i64).is_none_or(|generation| generation < 1) {
+        metadata.remove("generation");
     }
 }
 

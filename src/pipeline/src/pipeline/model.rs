@@ -124,6 +124,22 @@ pub(super) fn own_fields(
     take_managers(new, written);
 }
 
+/// Records the client as the manager of a body that is never stored: a review, a Binding or a TokenRequest.
+pub(super) fn own_unstored(context: &RequestContext, subresource: &str, body: &mut Object, now: Timestamp) {
+    let write = managed::Write {
+        manager: &context.field_manager,
+        subresource,
+        typedef: builtin_shape(body),
+        has_status: false,
+        status_keeps: &[],
+        now,
+    };
+    // The scheduler's bindings and the agents' tokens are spared the work.
+    if !context.trusted {
+        managed::update(None, body, &write);
+    }
+}
+
 /// Gives an object the `managedFields` of another, or none if that has none.
 pub(super) fn take_managers(object: &mut Object, mut from: Object) {
     const ENTRIES: &[&str] = &["metadata", "managedFields"];

@@ -73,6 +73,10 @@ impl Pipeline {
     ) -> Result<Written, StatusError> {
         let mut intent = read_intent(context, target, &change.body)?;
         let mut warnings = model::check_intent(context, &target.resource, &mut intent)?;
+        // As upstream, a namespace that is corrected after the merge counts as a change, and so dates the entry.
+        if let Some(namespace) = change.body["metadata"]["namespace"].as_str() {
+            intent.set(&["metadata", "namespace"], json!(namespace));
+        }
         let is_named = change.body["metadata"]["name"].as_str().is_some_and(|name| !name.is_empty());
         let storage = self.storage_target(target);
         let written = self
@@ -136,7 +140,9 @@ impl Pipeline {
     ) -> Result<Object, StatusError> {
         let (row, now) = (&target.resource, context.memo.now(&self.world));
         let Manner::LikeKubectl { with_duplicates, stamp } = manner else {
-            return Ok(stored(row, model::apply(context, row, live, intent, door, now)?));
+            let mut new = model::apply(context, row, live, intent, door, now)?;
+            meta::match_target(target, &mut new, true)?;
+            return Ok(stored(row, new));
         };
         let taken = live.and_then(|live| managed::take_over_client_side(live, &context.field_manager));
         let mut new = model::apply(context, row, taken.as_ref().or(live), intent, door, now)?;

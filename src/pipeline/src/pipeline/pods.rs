@@ -67,6 +67,7 @@ impl Pipeline {
         check_name(target, &binding, "Binding")?;
         let settle = |binding: &Object| check_binding(target, binding);
         settle(&binding)?;
+        model::own_unstored(context, subresource, &mut binding, context.memo.now(&self.world));
         let binding = &binding;
         self.execute(context, target, &mut |snapshot, notes| {
             let mut binding = binding.clone();

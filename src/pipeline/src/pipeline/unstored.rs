@@ -10,7 +10,7 @@ use barque_store::Snapshot;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{AdmissionRequest, Notes, Operation, Pipeline, RequestContext, Target, meta};
+use super::{AdmissionRequest, Notes, Operation, Pipeline, RequestContext, Target, meta, model};
 use crate::auth::token::service_account::{Issued, ServiceAccountTokens, default_request};
 
 /// What admission made of something.
@@ -144,6 +144,9 @@ impl Pipeline {
     ) -> Result<Heard, StatusError> {
         let snapshot: Arc<Snapshot> = self.store.view().snapshot();
         let (mut object, notes) = (object.clone(), Notes::default());
+        if operation == Operation::Create {
+            model::own_unstored(context, subresource, &mut object, context.memo.now(&self.world));
+        }
         let request = AdmissionRequest {
             operation,
             target,

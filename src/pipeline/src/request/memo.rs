@@ -205,6 +205,11 @@ impl Memo {
         *self.0.lock().now.get_or_insert_with(|| world.now())
     }
 
+    /// What [`Memo::now`] has returned; `None` before its first call.
+    pub(crate) fn time(&self) -> Option<Timestamp> {
+        self.0.lock().now
+    }
+
     /// The number of responses that it holds.
     pub(crate) fn answer_count(&self) -> usize {
         self.0.lock().answers.len()

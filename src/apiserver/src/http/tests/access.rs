@@ -292,7 +292,9 @@ async fn reviews_answer_for_others_and_for_oneself() {
     };
     let answer = post(&cluster, "admin", SAR, ask("x", json!(["system:masters"]), "get")).await.expect(201);
     assert_eq!(answer["status"]["allowed"], true);
-    assert_eq!((&answer["kind"], &answer["metadata"]), (&json!("SubjectAccessReview"), &json!({})));
+    assert_eq!(answer["kind"], "SubjectAccessReview");
+    assert_eq!(answer["metadata"].as_object().expect("metadata").len(), 1);
+    assert_eq!(answer["metadata"]["managedFields"][0]["operation"], "Update");
     let answer = post(&cluster, "admin", SAR, ask("x", json!([]), "get")).await.expect(201);
     assert_eq!(answer["status"], json!({"allowed": false}));
     post(&cluster, "guest-token", SAR, ask("x", json!([]), "get")).await.expect(403);

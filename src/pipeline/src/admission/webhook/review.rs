@@ -3,13 +3,14 @@
 //! Shape: `k8s.io/api/admission/v1` and
 //! `k8s.io/apiserver/pkg/admission/plugin/webhook/request`.
 
+use barque_api::world::format_time;
 use barque_api::{Object, Resource};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use super::rules::operation_name;
 use crate::request::{AdmissionRequest, FieldValidation, Operation, Propagation, QuestionId};
-use crate::shape::{add_served_keys, replicas_path, scale_at, shown, stored, tidy};
+use crate::shape::{add_served_keys, replicas_path, scale_at, scale_managers, shown, stored, tidy};
 
 /// The subresource whose object stands for another one.
 const SCALE: &str = "scale";
@@ -181,7 +182,27 @@ impl Review {
                 add_served_keys(object);
             }
         }
+        if request.subresource == SCALE && !request.notes.is_validating() {
+            review.add_scale_managers(request, row, object);
+        }
         review
+    }
+
+    /// As upstream, only mutating webhooks see a Scale's managers, and a time on the writer's entry.
+    fn add_scale_managers(&mut self, request: &AdmissionRequest<'_>, row: &Resource, object: &Object) {
+        let context = request.context;
+        let old = request.old.map(|old| scale_managers(row, old)).unwrap_or_default();
+        let mut new = scale_managers(row, object);
+        for entry in &mut new {
+            if entry["subresource"] == SCALE && entry["manager"] == *context.field_manager {
+                entry["time"] = json!(context.memo.time().map(format_time));
+            }
+        }
+        for (field, entries) in [("object", new), ("oldObject", old)] {
+            if !entries.is_empty() {
+                self.request[field]["metadata"]["managedFields"] = Value::Array(entries);
+            }
+        }
     }
 
     /// Which question this is, asked of a webhook in one round.

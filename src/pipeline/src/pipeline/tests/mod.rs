@@ -4,6 +4,7 @@ mod admission;
 mod freshness;
 mod history;
 mod lifecycle;
+mod metadata;
 mod pod_status;
 mod pods;
 mod releases;
