@@ -11,6 +11,7 @@ use crate::env::Env;
 use crate::error::Issue;
 use crate::functions::check_format;
 use crate::library::{regex, time};
+use crate::messages::{Message, NULL_VALUE};
 use crate::types::{Mapping, ObjectType, Type, most_general, signature};
 use crate::value::Value;
 
@@ -40,6 +41,8 @@ pub(crate) enum Name {
     Variable(Arc<str>),
     /// A type.
     Type(Type),
+    /// A member of an enum.
+    Enum(i64),
 }
 
 impl Checked {
@@ -172,6 +175,9 @@ impl Checker<'_> {
         if let Some((name, ty)) = self.env.variables.get_key_value(name) {
             return Some((Name::Variable(Arc::clone(name)), ty.clone()));
         }
+        if name == NULL_VALUE {
+            return Some((Name::Enum(0), Type::Int));
+        }
         let ty = type_by_name(name).or_else(|| self.env.object(name).map(Type::Object))?;
         Some((Name::Type(ty.clone()), Type::of_type(ty)))
     }
@@ -249,7 +255,10 @@ impl Checker<'_> {
                         }
                     }
                 }
-                object.map_or(Type::Error, Type::Object)
+                Message::named(name)
+                    .map(|message| message.ty)
+                    .or_else(|| object.map(Type::Object))
+                    .unwrap_or(Type::Error)
             }
             Kind::Comprehension(comprehension) => self.check_loop(expr, comprehension),
             Kind::OptMap { target, var, body, flat } => {
@@ -308,6 +317,9 @@ impl Checker<'_> {
 
     fn struct_type(&mut self, at: u32, name: &str) -> Option<Arc<dyn ObjectType>> {
         let name = name.strip_prefix('.').unwrap_or(name);
+        if let Some(message) = Message::named(name) {
+            return Some(Arc::new(message));
+        }
         match self.env.object(name) {
             Some(object) if object.constructible() => Some(object),
             Some(_) => {

@@ -8,6 +8,7 @@ use crate::ast::Loop;
 use crate::cost;
 use crate::error::{EvalError, EvalErrorKind};
 use crate::functions::{self, Outcome, find, index};
+use crate::messages::Message;
 use crate::plan::{Attr, LoopNode, Node, Root, Step};
 use crate::value::{Key, List, Map, ObjectVal, Value};
 
@@ -303,6 +304,9 @@ impl<'a> Machine<'a, '_> {
             }
         }
         self.charge(cost::STRUCT)?;
+        if let Some(message) = Message::named(name) {
+            return message.value(&made);
+        }
         Ok(Value::Object(Arc::new(ObjectVal { type_name: Arc::clone(name), fields: made })))
     }
 

@@ -46,6 +46,7 @@ mod lex;
 mod library;
 pub mod limits;
 mod macros;
+mod messages;
 mod parse;
 mod plan;
 mod quantity;

@@ -174,6 +174,7 @@ impl Planner<'_> {
             }
             Some(Name::Variable(name)) => Root::Variable(Arc::clone(name)),
             Some(Name::Type(ty)) => return Node::Const(Value::Type(ty.clone())),
+            Some(Name::Enum(number)) => return Node::Const(Value::Int(*number)),
             None => return Node::Const(Value::Null),
         };
         Node::Attr(Attr { root, steps: Vec::new() })

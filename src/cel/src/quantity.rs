@@ -1,5 +1,5 @@
 //! Amounts with a suffix, as the quantity library computes with them: exactly,
-//! in nanos of 128 bits.
+//! in nanos of 128 bits. Larger amounts are approximate.
 //!
 //! Source: `k8s.io/apimachinery/pkg/api/resource`, `k8s.io/apiserver/pkg/cel/library/quantity.go`.
 
@@ -23,6 +23,8 @@ enum Format {
 #[derive(Debug, Clone, Copy)]
 pub struct Quantity {
     nanos: i128,
+    /// The amount if `nanos` is saturated, and otherwise 0.
+    huge: f64,
     format: Format,
     /// Whether upstream holds it as a whole number of 64 bits, which goes by how
     /// it was written: `1000m` and `1.5Gi` are no integers there.
@@ -31,13 +33,13 @@ pub struct Quantity {
 
 impl PartialEq for Quantity {
     fn eq(&self, other: &Self) -> bool {
-        self.nanos == other.nanos
+        self.nanos == other.nanos && self.huge == other.huge
     }
 }
 
 impl PartialOrd for Quantity {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.nanos.cmp(&other.nanos))
+        (self.nanos, self.huge).partial_cmp(&(other.nanos, other.huge))
     }
 }
 
@@ -96,6 +98,10 @@ impl Quantity {
             }
             power -= 1;
         }
+        if saturated && format != Format::Binary {
+            let amount: f64 = format!("{number}e{ten}").parse().map_err(|_| FORMAT)?;
+            return Ok(Self::approximately(if negative { -amount } else { amount }, format));
+        }
         let mut rest = false;
         while power < 0 {
             rest |= nanos % 10 != 0;
@@ -108,7 +114,12 @@ impl Quantity {
         if saturated || nanos > limit {
             nanos = limit;
         }
-        Ok(Self { nanos: if negative { -nanos } else { nanos }, format, is_plain })
+        Ok(Self { nanos: if negative { -nanos } else { nanos }, huge: 0.0, format, is_plain })
+    }
+
+    fn approximately(amount: f64, format: Format) -> Self {
+        let nanos = ((amount * NANO as f64) as i128).max(-i128::MAX);
+        Self { nanos, huge: if nanos.abs() == i128::MAX { amount } else { 0.0 }, format, is_plain: false }
     }
 
     pub(crate) fn sign(self) -> i64 {
@@ -123,21 +134,24 @@ impl Quantity {
     }
 
     pub(crate) fn as_float(self) -> f64 {
-        self.nanos as f64 / NANO as f64
+        if self.huge == 0.0 { self.nanos as f64 / NANO as f64 } else { self.huge }
     }
 
     pub(crate) fn plus(self, other: Self) -> Self {
         let format = if self.nanos == 0 { other.format } else { self.format };
         let nanos = self.nanos.saturating_add(other.nanos).max(-i128::MAX);
-        Self { nanos, format, is_plain: self.is_plain && other.is_plain }
+        if nanos.abs() == i128::MAX || self.huge != 0.0 || other.huge != 0.0 {
+            return Self::approximately(self.as_float() + other.as_float(), format);
+        }
+        Self { nanos, huge: 0.0, format, is_plain: self.is_plain && other.is_plain }
     }
 
     pub(crate) fn minus(self, other: Self) -> Self {
-        self.plus(Self { nanos: -other.nanos, ..other })
+        self.plus(Self { nanos: -other.nanos, huge: -other.huge, ..other })
     }
 
     pub(crate) fn plus_int(self, other: i64, sign: i128) -> Self {
-        self.plus(Self { nanos: i128::from(other) * NANO * sign, format: self.format, is_plain: true })
+        self.plus(Self { nanos: i128::from(other) * NANO * sign, huge: 0.0, format: self.format, is_plain: true })
     }
 }
 
@@ -145,6 +159,9 @@ impl fmt::Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.nanos == 0 {
             return f.write_str("0");
+        }
+        if self.huge != 0.0 {
+            return write!(f, "{:e}", self.huge);
         }
         let whole = self.nanos % NANO == 0;
         if self.format == Format::Binary && whole && (self.nanos / NANO).abs() >= 1024 {

@@ -1,7 +1,5 @@
 //! Conversions between types, and parts of times.
 
-use jiff::tz::TimeZone;
-
 use super::{Function, Outcome, no_overload};
 use crate::error::EvalError;
 use crate::library::number::format_double;
@@ -150,7 +148,7 @@ fn to_timestamp<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
 
 fn part<'a>(name: &str, args: &[Value<'a>]) -> Outcome<'a> {
     let (at, zone) = match args {
-        [Value::Timestamp(at)] => (*at, TimeZone::UTC),
+        [Value::Timestamp(at)] => (*at, time::Zone::Fixed(0)),
         [Value::Timestamp(at), Value::String(zone)] => (*at, time::zone(zone).map_err(EvalError::new)?),
         [Value::Duration(nanos)] => {
             let value = match name {

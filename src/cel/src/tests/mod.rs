@@ -415,3 +415,26 @@ fn unknown_json_is_dynamic() {
         assert_eq!(eval_with(expression, &x), expected.map_err(str::to_owned), "{expression}");
     }
 }
+
+#[test]
+fn well_known_messages_are_plain_values() {
+    holds(&[
+        "google.protobuf.Duration{seconds: 1, nanos: 5} == duration('1s5ns')",
+        "google.protobuf.Timestamp{} == timestamp('1970-01-01T00:00:00Z')",
+        "google.protobuf.Int64Value{value: 1} + 1 == 2 && google.protobuf.StringValue{} == ''",
+        "google.protobuf.NullValue.NULL_VALUE == 0",
+    ]);
+    for literal in ["Int32Value{value: 9999999999}", "BoolValue{value: dyn(1)}", "Duration{value: 1}"] {
+        assert!(eval(&format!("google.protobuf.{literal}")).is_err(), "{literal}");
+    }
+}
+
+#[test]
+fn large_quantities_and_offsets_are_not_capped() {
+    holds(&[
+        "quantity('1e30').asApproximateFloat() == 1e30",
+        "quantity('1e31').isGreaterThan(quantity('1e30')) && quantity('-1e31').isLessThan(quantity('-1e30'))",
+        "quantity('2e30').sub(quantity('1e30')) == quantity('1e30')",
+        "timestamp('2020-01-01T00:00:00Z').getHours('+49:00') == 1",
+    ]);
+}
