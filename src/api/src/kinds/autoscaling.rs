@@ -5,6 +5,8 @@
 //!
 //! Source: `pkg/apis/autoscaling/v1/{conversion,defaults}.go`.
 
+mod annotations;
+
 use serde_json::{Map, Value, json};
 
 use super::defaults::autoscaling as defaults;
@@ -169,6 +171,10 @@ fn nested(metric: &Value, measured: bool) -> Value {
                 fields.set(&["current"], json!({}));
             }
         } else {
+            // This zero stands for no value, and would be invalid in `v2`.
+            if *source == "object" && given.text("targetValue") == "0" && given.given("averageValue").is_some() {
+                fields.remove(&["target", "value"]);
+            }
             let target = fields.at("target");
             let kind = if target.given("averageUtilization").is_some() {
                 "Utilization"
@@ -185,7 +191,7 @@ fn nested(metric: &Value, measured: bool) -> Value {
 }
 
 /// Keys with their first letter in the other case, at every depth: the
-/// annotation about behaviour has them in upper case.
+/// annotation about behaviour has them in upper case. Nulls are dropped.
 fn recased(value: &Value, upper: bool) -> Value {
     match value {
         Value::Object(map) => map
@@ -268,7 +274,7 @@ fn to_v1(object: Object) -> Object {
         }
     }
     for (key, value) in notes {
-        object.set(&["metadata", "annotations", key], Value::String(value.to_string()));
+        object.set(&["metadata", "annotations", key], Value::String(annotations::encode(key, &value)));
     }
     object
 }
@@ -305,7 +311,7 @@ fn to_v2(object: Object) -> Object {
         object.set(&["status", "currentMetrics"], Value::Array(measured));
     }
     if let Some(conditions) = conditions {
-        object.set(&["status", "conditions"], conditions);
+        object.set(&["status", "conditions"], recased(&conditions, false));
     }
     // Only `v1` writes this zero.
     if object.at("status").int("currentReplicas") == Some(0) {
@@ -349,6 +355,28 @@ mod tests {
         ];
         let v2 = object(json!({"apiVersion": "autoscaling/v2", "metadata": {}, "spec": {"metrics": metrics}}));
         assert_eq!(to_v2(to_v1(v2.clone())), v2);
+    }
+
+    #[test]
+    fn annotations_are_encoded_as_go_does_and_can_be_written_back() {
+        let v2 = object(json!({
+            "apiVersion": "autoscaling/v2", "metadata": {},
+            "spec": {
+                "behavior": {"scaleUp": {"selectPolicy": "Max"}},
+                "metrics": [{"type": "Object", "object": {
+                    "metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "5"}
+                }}]
+            },
+            "status": {"desiredReplicas": 1, "conditions": [{"type": "A", "status": "True", "message": "<"}]}
+        }));
+        let v1 = to_v1(v2.clone());
+        let metrics = r#"[{"type":"Object","object":{"metricName":"m","targetValue":"0","averageValue":"5"}}]"#;
+        let conditions = r#"[{"type":"A","status":"True","lastTransitionTime":null,"message":"\u003c"}]"#;
+        let rules = r#"{"StabilizationWindowSeconds":null,"SelectPolicy":"Max","Policies":null,"Tolerance":null}"#;
+        assert_eq!(v1.annotation(METRICS), Some(metrics));
+        assert_eq!(v1.annotation(CONDITIONS), Some(conditions));
+        assert_eq!(v1.annotation(BEHAVIOR).expect("annotated"), format!(r#"{{"ScaleUp":{rules},"ScaleDown":null}}"#));
+        assert_eq!(to_v2(v1), v2);
     }
 
     #[test]

@@ -22,6 +22,8 @@ const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Time";
 const MICRO_TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
+const FIELDS_V1: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1";
+const RAW_EXTENSION: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
 pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
 pub(super) const WATCH_EVENT: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.WatchEvent";
 pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
@@ -73,7 +75,7 @@ fn alias(name: &str, style: Style) -> Option<Value> {
         TIME | MICRO_TIME => json!({"type": "string", "format": "date-time"}),
         INT_OR_STRING if v3 => json!({"format": "int-or-string", "oneOf": [{"type": "integer"}, {"type": "string"}]}),
         INT_OR_STRING => json!({"type": "string", "format": "int-or-string"}),
-        PATCH => json!({"type": "object"}),
+        PATCH | FIELDS_V1 | RAW_EXTENSION => json!({"type": "object"}),
         _ => return None,
     };
     if let Some(texts) = descriptions::of(name) {
@@ -184,7 +186,12 @@ fn definition(def: &TypeDef, rows: &[&Resource], style: Style, needs: &mut BTree
 }
 
 fn property(field: &Field, about: Option<String>, style: Style, needs: &mut BTreeSet<String>) -> Value {
-    let mut schema = value(&field.ty, style, needs);
+    let mut schema = if field.name == "fieldsV1" {
+        needs.insert(FIELDS_V1.to_owned());
+        style.reference(FIELDS_V1)
+    } else {
+        value(&field.ty, style, needs)
+    };
     let mut extra = Map::new();
     if let Some(about) = about {
         extra.insert("description".to_owned(), json!(about));
@@ -257,7 +264,7 @@ fn value(ty: &Type, style: Style, needs: &mut BTreeSet<String>) -> Value {
         Type::Number => json!({"type": "number", "format": "double"}),
         Type::Bytes => json!({"type": "string", "format": "byte"}),
         Type::Any => json!({"x-kubernetes-preserve-unknown-fields": true}),
-        Type::Free => json!({"type": "object"}),
+        Type::Free => named(RAW_EXTENSION),
         Type::Quantity => named(QUANTITY),
         Type::Time => named(TIME),
         Type::MicroTime => named(MICRO_TIME),

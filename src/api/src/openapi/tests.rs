@@ -223,16 +223,11 @@ fn references_of(registry: &Registry) {
 fn bare(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
-            let free =
-                |name: &str| name.ends_with(".RawExtension") || name.ends_with(".FieldsV1") || name.ends_with(".Patch");
             let any = |name: &str| name.contains(".apiextensions.v1.JSON") && !name.ends_with("JSONSchemaProps");
-            if let Some(name) = map.get("$ref").and_then(Value::as_str) {
-                if free(name) {
-                    return json!({"type": "object"});
-                }
-                if any(name) {
-                    return json!({"x-kubernetes-preserve-unknown-fields": true});
-                }
+            if let Some(name) = map.get("$ref").and_then(Value::as_str)
+                && any(name)
+            {
+                return json!({"x-kubernetes-preserve-unknown-fields": true});
             }
             // The published document is made without enums, which servers show.
             let keep = |key: &str, value: &Value| match key {
@@ -331,4 +326,16 @@ fn descriptions_are_upstreams() {
     }
     assert!(same > 2000, "{same}");
     assert!(other.len() < same / 20, "{other:?}");
+}
+
+#[test]
+fn free_form_fields_refer_to_named_definitions() {
+    let definitions = &v2(&crate::kinds::builtin())["definitions"];
+    for (owner, field, name) in [
+        ("apimachinery.pkg.apis.meta.v1.ManagedFieldsEntry", "fieldsV1", "apis.meta.v1.FieldsV1"),
+        ("api.apps.v1.ControllerRevision", "data", "runtime.RawExtension"),
+    ] {
+        let property = &definitions[format!("io.k8s.{owner}")]["properties"][field];
+        assert_eq!(property["$ref"], format!("#/definitions/io.k8s.apimachinery.pkg.{name}"));
+    }
 }

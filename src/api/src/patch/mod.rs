@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::object::Object;
 use crate::schema::{TypeDef, kind_of};
-use crate::status::{Cause, Reason, StatusError};
+use crate::status::{Cause, FieldError, Reason, StatusError};
 
 /// The most operations a JSON patch may have.
 pub const MAX_JSON_PATCH_OPERATIONS: usize = 10_000;
@@ -114,7 +114,14 @@ pub fn apply_if_tests_hold(target: &Object, patch: &Value) -> Result<Option<Obje
 }
 
 fn into_object(document: Value) -> Result<Object, StatusError> {
-    Object::from_value(document).map_err(|_| unprocessable("the patched document is not an object"))
+    match document {
+        Value::Object(members) => Ok(Object(members)),
+        other => {
+            let error =
+                FieldError::invalid("patch", &Value::from(kind_of(&other)), "the patched document is not an object");
+            Err(StatusError::invalid("", "", "", &[error]))
+        }
+    }
 }
 
 /// RFC 7386, but that a null in an element of a list leaves its member out as well,

@@ -242,7 +242,8 @@ impl Api {
                 })?
             }
         };
-        self.tagged(call, document, Offer::Documents)
+        let is_groups = matches!(which, Discovery::Groups | Discovery::Group(_));
+        self.tagged(call, document, if is_groups { Offer::Groups } else { Offer::Documents })
     }
 
     pub(super) async fn openapi_v2(&self, call: &Call) -> Result<Response<Body>, StatusError> {

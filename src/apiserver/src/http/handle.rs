@@ -30,7 +30,7 @@ use super::info::{self, method_verb};
 use super::limits::{REQUESTER, Slot};
 use super::metrics::{self, Subject};
 use super::negotiate::{Accepted, BodyFormat, ErrorForm, Format, Offer, accepted, body_format, takes_json};
-use super::path::{Discovery, Route, parse};
+use super::path::{Discovery, Route, parse, with_lossy_name};
 use super::pool::Reservation;
 use super::present::encode;
 use super::query::{Query, WriteOptions};
@@ -345,6 +345,11 @@ impl Api {
 
     /// What is neither an object nor health.
     async fn document(&self, call: &Call, route: Route) -> Result<Response<Body>, StatusError> {
+        if route == Route::Unknown
+            && let Some(path) = with_lossy_name(call.uri.path())
+        {
+            return Err(StatusError::not_found(&path.group, &path.plural, &path.name));
+        }
         // Upstream serves these indexes whatever the method.
         let is_index = matches!(
             route,

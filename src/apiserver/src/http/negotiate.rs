@@ -136,6 +136,8 @@ pub(super) enum Offer {
     Review,
     /// Documents in any form, no other shapes.
     Documents,
+    /// As `Documents`, of `/apis` and `/apis/GROUP`, whose errors have no details.
+    Groups,
     /// As `Documents`, of what has no protobuf form.
     OpenApi,
     /// JSON, whatever else the client would like: settled before.
@@ -184,7 +186,18 @@ fn not_acceptable(ranges: &[Range<'_>], offer: Offer) -> StatusError {
         _ if offer.is_watch() && choose(ranges, Offer::Objects).is_some() => WATCH_TYPES,
         _ => BODY_TYPES,
     };
-    StatusError::new(Reason::NotAcceptable, format!("only the following media types are accepted: {types}"))
+    let error =
+        StatusError::new(Reason::NotAcceptable, format!("only the following media types are accepted: {types}"));
+    let is_known = |range: &Range<'_>| range.media == "*/*" || BODY_TYPES.split(", ").any(|known| known == range.media);
+    let is_routed = offer.has_protobuf() && offer != Offer::Groups;
+    if is_routed && !ranges.iter().any(is_known) { with_empty_details(error) } else { error }
+}
+
+/// Upstream's router refuses unknown media types for built-in resources, and its errors have `details: {}`.
+pub(super) fn with_empty_details(error: StatusError) -> StatusError {
+    let mut status = error.to_value();
+    status["details"] = serde_json::json!({});
+    StatusError { made_elsewhere: Some(Box::new(status)), ..error }
 }
 
 /// Whether it is plain at first sight that the answer is JSON.
@@ -337,7 +350,7 @@ fn serve(range: &Range<'_>, offer: Offer) -> Option<(Format, Shape)> {
         // Another shape, but which?
         "" if !group.is_empty() || !version.is_empty() => return None,
         "" => Shape::Own,
-        _ if matches!(offer, Offer::Documents | Offer::OpenApi) => return None,
+        _ if matches!(offer, Offer::Documents | Offer::Groups | Offer::OpenApi) => return None,
         // Tables have no protobuf form.
         "Table" if known && format != Format::Protobuf && offer != Offer::Review => Shape::Table(version.to_owned()),
         "PartialObjectMetadata" if known && !offer.is_list() => Shape::Metadata(version.to_owned()),

@@ -135,6 +135,15 @@ pub(super) fn parse(path: &str) -> Route {
     route(&segments)
 }
 
+/// The object of a path whose last segment is not UTF-8. Only for error messages: its lossy name may be another object's.
+pub(super) fn with_lossy_name(path: &str) -> Option<ResourcePath> {
+    let (collection, name) = path.rsplit_once('/')?;
+    let Route::Resource(collection) = parse(collection) else { return None };
+    let invalid = String::from_utf8(barque_cel::percent_decode(name)?).err()?;
+    let name = String::from_utf8_lossy(invalid.as_bytes()).into_owned();
+    collection.name.is_empty().then_some(ResourcePath { name, ..collection })
+}
+
 fn route(segments: &[&str]) -> Route {
     match segments {
         ["index.html"] => Route::Root,

@@ -2,6 +2,7 @@
 
 use std::num::{IntErrorKind, ParseIntError};
 
+use barque_api::selector::{FieldSelector, LabelSelector};
 use barque_api::{FieldError, StatusError};
 use http::Uri;
 use serde_json::json;
@@ -208,6 +209,9 @@ impl ListOptions {
         };
         let errors = options.check(asked);
         if !errors.is_empty() {
+            // As upstream, a malformed selector is reported first.
+            LabelSelector::parse(&options.label_selector).map_err(StatusError::bad_request)?;
+            FieldSelector::parse(&options.field_selector).map_err(StatusError::bad_request)?;
             return Err(StatusError::invalid("meta.k8s.io", "ListOptions", "", &errors));
         }
         // Where a list goes on there is no version at all; that is told when

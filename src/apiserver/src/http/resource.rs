@@ -17,7 +17,7 @@ use super::Api;
 use super::handle::{Call, method_not_allowed, no_such_resource};
 use super::list::consistency;
 use super::metrics::Subject;
-use super::negotiate::{Accepted, BodyFormat, Offer, accepted, media_type, unsupported};
+use super::negotiate::{Accepted, BodyFormat, Offer, accepted, media_type, unsupported, with_empty_details};
 use super::path::ResourcePath;
 use super::present::{Include, Presenter, encode};
 use super::query::{ListOptions, VersionMatch, delete_options, parse_version};
@@ -272,7 +272,7 @@ impl Api {
         door: Door,
         accepted: &Accepted,
     ) -> Result<Response<Body>, StatusError> {
-        let (patch, faults) = self.read_patch(call)?;
+        let (patch, faults) = self.read_patch(call, &target.resource)?;
         let mut context = call.writer("PatchOptions", patch.kind == PatchType::Apply)?;
         context.faults = faults;
         // It can copy a value to any field, or test it.
@@ -284,10 +284,12 @@ impl Api {
         self.written(call, &target.resource, accepted, &self.conceal(&context, written).await, sent_version)
     }
 
-    fn read_patch(&self, call: &Call) -> Result<(Patch, Faults), StatusError> {
+    fn read_patch(&self, call: &Call, row: &Resource) -> Result<(Patch, Faults), StatusError> {
         let media = media_type(&call.headers);
-        let kind =
-            PatchType::from_content_type(&media).ok_or_else(|| unsupported(&PatchType::CONTENT_TYPES.join(", ")))?;
+        let kind = PatchType::from_content_type(&media).ok_or_else(|| {
+            let error = unsupported(&PatchType::CONTENT_TYPES.join(", "));
+            if row.custom().is_none() { with_empty_details(error) } else { error }
+        })?;
         let format = if kind == PatchType::Apply { BodyFormat::Yaml } else { BodyFormat::Json };
         let Decoded { value, duplicates } = call.decode(format, self)?;
         let faults = match kind {
@@ -383,7 +385,7 @@ impl Api {
                 self.pipeline.update_scale(&context, &target, object).await?
             }
             Method::PATCH => {
-                let (patch, faults) = self.read_patch(call)?;
+                let (patch, faults) = self.read_patch(call, &target.resource)?;
                 let mut context = call.writer("PatchOptions", patch.kind == PatchType::Apply)?;
                 context.faults = faults;
                 self.pipeline.patch_scale(&context, &target, &patch).await?

@@ -2,6 +2,19 @@
 
 const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
+/// Encodes bytes, with padding.
+pub(super) fn encode(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.chunks(3) {
+        let bits = (0..3).fold(0_usize, |bits, at| (bits << 8) | usize::from(chunk.get(at).copied().unwrap_or(0)));
+        for at in 0..4 {
+            let digit = ALPHABET.as_bytes()[(bits >> (18 - 6 * at)) & 0x3f];
+            text.push(if at <= chunk.len() { char::from(digit) } else { '=' });
+        }
+    }
+    text
+}
+
 /// The offset of the first wrong byte, or `None` when the text is valid
 /// standard base64 (line breaks allowed).
 pub(super) fn fault(text: &str) -> Option<usize> {

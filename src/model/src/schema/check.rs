@@ -182,8 +182,13 @@ impl Walk {
                     }
                 }
                 other => {
-                    let other = other.take();
-                    self.mismatch(&other, trail, "[]uint8");
+                    // Go also reads bytes from a list of numbers.
+                    let given = other.take();
+                    let byte = |item: &Value| u8::try_from(item.as_u64()?).ok();
+                    match given.as_array().and_then(|list| list.iter().map(byte).collect::<Option<Vec<u8>>>()) {
+                        Some(bytes) => *other = Value::String(base64::encode(&bytes)),
+                        None => self.mismatch(&given, trail, "[]uint8"),
+                    }
                 }
             },
             Type::Struct { def, .. } => {
@@ -220,8 +225,12 @@ impl Walk {
         }
     }
 
-    fn integer(&mut self, value: &Value, trail: &Trail<'_>, name: &str, range: std::ops::RangeInclusive<i64>) {
-        match value {
+    fn integer(&mut self, value: &mut Value, trail: &Trail<'_>, name: &str, range: std::ops::RangeInclusive<i64>) {
+        // The integer `-0` is decoded as a float.
+        if value.as_f64().is_some_and(|number| number == 0.0 && number.is_sign_negative()) {
+            *value = Value::from(0);
+        }
+        match &*value {
             Value::Number(number) => {
                 if number.as_i64().is_none_or(|n| !range.contains(&n)) {
                     let text =

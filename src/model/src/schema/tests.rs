@@ -273,3 +273,19 @@ fn every_field_is_found_and_no_other() {
         }
     }
 }
+
+#[test]
+fn unusual_spellings_that_go_reads_are_normalized() {
+    let mut secret = object(json!({
+        "metadata": {"deletionGracePeriodSeconds": -0.0, "creationTimestamp": "2020-01-02T3:04:05Z"},
+        "data": {"a": [97], "b": [97, 98, 99, 255, 0]},
+    }));
+    let shape = builtin().kind("", "v1", "Secret").expect("known");
+    assert!(normalize(&mut secret, shape).is_empty());
+    let expected = json!({
+        "metadata": {"deletionGracePeriodSeconds": 0, "creationTimestamp": "2020-01-02T03:04:05Z"},
+        "data": {"a": "YQ==", "b": "YWJj/wA="},
+    });
+    assert_eq!(secret, object(expected));
+    assert_eq!(normalize(&mut object(json!({"data": {"a": [256]}})), shape).type_errors.len(), 1);
+}

@@ -24,7 +24,19 @@ const PARTS: [(&str, &str, RangeInclusive<u32>, &str); 6] = [
 /// # Errors
 /// The message of Go's `time.Parse`.
 pub(super) fn canonical(text: &str, micro: bool) -> Result<Option<String>, String> {
-    if !micro && is_usual(text) { Ok(None) } else { parse(text, micro) }
+    if !micro && is_usual(text) {
+        return Ok(None);
+    }
+    // Go reads an hour of one digit.
+    if let Some((date, clock)) = text.split_once('T')
+        && matches!(clock.as_bytes(), [_, b':', ..])
+    {
+        let padded = format!("{date}T0{clock}");
+        if let Ok(changed) = parse(&padded, micro) {
+            return Ok(changed.or(Some(padded)));
+        }
+    }
+    parse(text, micro)
 }
 
 /// Whether a `Time` is canonical for sure, as nearly all are.

@@ -118,6 +118,19 @@ impl Pipeline {
                 meta::match_target(&own, &mut new, true)?;
                 warnings = model::check(context, &own.resource, &mut new)
                     .map_err(|error| patch_error(&own.resource.kind, change, &error))?;
+                let row = &target.resource;
+                if row.custom().is_none() && !new.uid().is_empty() && new.uid() != scale.uid() {
+                    // Only here does upstream name the subresource.
+                    let (given, current) = (new.uid(), scale.uid());
+                    let why =
+                        format!("Precondition failed: UID in precondition: {given}, UID in object meta: {current}");
+                    return Err(StatusError::conflict(
+                        &row.group,
+                        &format!("{}/scale", row.plural),
+                        &target.name,
+                        &why,
+                    ));
+                }
                 Ok(new)
             })
             .await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::auth::{Attributes, User};
 use crate::options::{PipelineOptions, ServerOptions};
-use crate::testing::{Cluster, config_map, gzip, pod, request};
+use crate::testing::{Cluster, config_map, deployment, gzip, pod, request};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -316,4 +316,29 @@ async fn objects_that_are_too_large_for_the_store_are_refused() {
     let answer = cluster.post(CONFIG_MAPS, large).await;
     assert_eq!(answer.code, 413);
     assert!(answer.message().ends_with("the limit is 2000"), "{}", answer.message());
+}
+
+#[tokio::test]
+async fn errors_have_the_details_that_upstream_gives() {
+    let cluster = Cluster::start().await;
+    for (path, accept, code, details) in [
+        (CONFIG_MAPS, "text/html", 406, json!({})),
+        (CONFIG_MAPS, "application/json;as=Other", 406, json!(null)),
+        ("/apis", "text/html", 406, json!(null)),
+        ("/api/v1/nodes/%ff", "*/*", 404, json!({"kind": "nodes", "name": "\u{fffd}"})),
+        ("/api/v1/nodes?fieldSelector=x&resourceVersionMatch=x", "*/*", 400, json!(null)),
+    ] {
+        let response = cluster.send(request(Method::GET, path, &[("accept", accept)], Body::empty())).await;
+        assert_eq!(response.expect(code)["details"], details, "{path} as {accept}");
+    }
+    cluster.create("deployments.apps", deployment("a")).await.expect("created");
+    let patch = |media: &str, body: &'static str| {
+        let path = "/apis/apps/v1/namespaces/default/deployments/a/scale";
+        request(Method::PATCH, path, &[("content-type", media)], Body::from(body))
+    };
+    assert_eq!(cluster.send(patch("text/plain", "{}")).await.expect(415)["details"], json!({}));
+    let other = patch("application/merge-patch+json", r#"{"metadata": {"uid": "other"}}"#);
+    assert_eq!(cluster.send(other).await.expect(409)["details"]["kind"], "deployments/scale");
+    let list = patch("application/json-patch+json", r#"[{"op": "replace", "path": "", "value": []}]"#);
+    assert_eq!(cluster.send(list).await.expect(422)["details"]["causes"][0]["field"], "patch");
 }
