@@ -41,7 +41,7 @@ GATES = """
 DUTIES = ["bootstrap", "customresourcedefinition", "flowschema", "apiservice", "apiserver-endpoints"]
 SERVICES = "10.96.0.0/16"
 # Why a difference may stay; docs/internals/conformance.md defines them.
-KINDS = ("wording", "upstream-500", "version", "promise", "open")
+KINDS = ("wording", "upstream-500", "version", "promise")
 
 
 def count_waivers() -> None:

@@ -22,8 +22,8 @@
   kind: wording
   why: Upstream shows managers in the metadata of a refused review.
 - match: '^forged: (endless|another subject), (reviewed|used) \|'
-  kind: open
-  why: A token is refused that never expires, or whose subject is not its account. No server issues such tokens.
+  kind: promise
+  why: Compatibility (a released guard stays). A token is refused if it never expires or its subject is not its account. No server issues such tokens.
 - match: '^forged: unknown key, (reviewed|used) \|'
   kind: promise
   why: Compatibility (accepted requests stay accepted). A token that names no known key is tried with all of them, and is good if one of them has signed it.
@@ -36,12 +36,9 @@
 - match: '^roles: .* GET /livez/ping \| /status \| Barque: \[200, null\] \| Kubernetes: \[403'
   kind: promise
   why: Compatibility (accepted requests stay accepted). Single checks of health are open to everybody, like their sum.
-- match: '^roles: .* GET /metrics \| /form \| .*escaping=underscores"$'
-  kind: open
-  why: No name of a metric needs escaping.
 - match: '^nodes: among the masters, change a slice \| /status \| Barque: \[403'
-  kind: open
-  why: No node changes the ResourceSlices of another one, whatever roles it has. Upstream leaves that to the node authorizer.
+  kind: promise
+  why: Compatibility (a released guard stays). No role lets a node change another node's ResourceSlices.
 - match: '^nodes: claim .* \| /body/message \| .* \| Kubernetes: ".*status.conditions: @@'
   kind: wording
   why: Go's difference of both objects is not shown.
@@ -69,8 +66,8 @@
   kind: wording
   why: The same, among the roles that could not be resolved.
 - match: '^roles: .* GET /openapi/v3 \| /form \| Barque: "application/json"'
-  kind: open
-  why: The index of OpenAPI is JSON, which upstream sends as text.
+  kind: promise
+  why: Compatibility (the same input does the same). The OpenAPI index is labelled as JSON, and clients that decode by content type would fail on text/plain.
 - match: '^roles: .* OPTIONS .* \| /body/message \| .* \| Kubernetes: ".* cannot  resource '
   kind: wording
   why: Upstream has no verb for this method.

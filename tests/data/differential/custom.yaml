@@ -106,14 +106,14 @@
   why: Metadata that are no object are refused in the same words for all kinds, without the names of Go's types.
 
 - match: '^changes: \{type: object, x-preserve-unknown-fields: true, .*self == oldSelf.* \| /status \| Barque: \[422'
-  kind: open
-  why: Fields that the schema does not know count when objects are compared.
+  kind: promise
+  why: Compatibility (a released guard stays). `self == oldSelf` keeps preserved unknown fields immutable. Upstream lets them change.
 - match: '^values: \{type: (integer|number), (minimum: 0\.5, maximum: \S+\} = [02]|multipleOf: 0\.1\} = 1|enum: \[1, 2(\.5)?\]\} = 1\.5) \| (?!/status \| Barque: \[201)'
-  kind: open
-  why: Upstream cuts a bound, a factor or the value to a whole number before it compares. Barque refuses what the schema forbids.
+  kind: promise
+  why: Compatibility (a released guard stays). A schema's bound, factor or enum holds exactly. Upstream truncates to integers, and so stores values that the schema forbids.
 - match: '^values: \{type: string, format: date-time\} = \[\] \| /status \| Barque: \[422'
-  kind: open
-  why: Upstream takes any list for a text with a format.
+  kind: promise
+  why: Compatibility (a released guard stays). A string field never holds a list, which typed readers could not decode.
 - match: '^(values: \{type: array, x-list-type: set, items: \{type: object|values: \{type: string, x-int-or-string: true\} = 1|lives: Versioned ).* \| /body/metadata/managedFields \|'
   kind: open
   why: Upstream drops all managers when it cannot work out their fields.
@@ -121,8 +121,8 @@
   kind: open
   why: Upstream has dropped the managers before.
 - match: '^values: \{type: array, x-list-type: set, items: number\} = \[1, 1\.0\] \| /status \| Barque: \[422'
-  kind: open
-  why: Upstream takes `1` and `1.0` for different members of a set.
+  kind: promise
+  why: Compatibility (a released guard stays). A set never holds the same number twice, as `1` and `1.0`.
 - match: '^definitions: fields .*x-embedded-resource.*/default/metadata/odd '
-  kind: open
-  why: Upstream's check of a default changes the definition that is stored. Barque stores what was sent; objects get the same from both.
+  kind: promise
+  why: Input rule. Upstream silently drops unknown metadata from a definition's default. Barque stores what was sent; objects get the same default from both.

@@ -18,9 +18,9 @@
 - match: '^types: self\.\??i\.opt(Flat)?Map\(x, x\) \| /compiled \| Barque: "compilation failed.* \| Kubernetes: "compilation failed'
   kind: wording
   why: Both refuse; upstream tells more of what the macro stands for.
-- match: '^(syntax: google\.protobuf\.\S+( 1\})?|types: duration) \| /compiled \| Barque: "compilation failed'
-  kind: open
-  why: There are no types of protobuf.
+- match: '^types: duration \| /compiled \| Barque: "compilation failed'
+  kind: wording
+  why: Both refuse the name. Upstream does so later, when it instantiates the program.
 - match: '^(types: kubernetes\.\w+|syntax: self\.ints\.existsOne\(x, x == 1\)|quantities: quantity\(.1.\)\.sign\(\)) \| /compiled \| .* \| Kubernetes: "compilation failed'
   kind: promise
   why: Compatibility (accepted requests stay accepted). Barque takes these spellings, too.
@@ -31,11 +31,11 @@
   kind: promise
   why: Compatibility (the same input does the same). Values of different types are unequal, as the language defines it.
 - match: '^types: \{(1\.5|null|\[1\]): 1\} \| /result \| Barque: "unsupported key type'
-  kind: open
-  why: Keys of maps are of the types that the language allows.
+  kind: promise
+  why: Compatibility (public Rust items). The released enum `barque_cel::Key` is exhaustive, and has only the key types that the CEL specification allows.
 - match: '^lists: \[dyn\(1\), dyn\(.a.\)\]\.isSorted\(\) \|'
-  kind: open
-  why: Barque reports that the elements cannot be compared. Upstream loses that error.
+  kind: promise
+  why: Compatibility (a released guard stays). A rule that requires a sorted list refuses elements that cannot be compared. Upstream drops that error.
 - match: '^addresses: cidr\(.::/0.\)\.containsIP\(.a.\) \|'
   kind: wording
   why: Both fail. Upstream loses the reason on its way.
@@ -45,15 +45,9 @@
 - match: '^times: self\.time\.getHours\(.a:b.\) \|'
   kind: wording
   why: Both refuse this zone, in other words.
-- match: '^times: self\.time\.getHours\(.\+25:00.\) \|'
-  kind: open
-  why: An offset is less than a day. Upstream takes any.
 - match: '^costs: string\(self\.\w+\) (\+ .a.|== self\.text) \| /estimate \| Barque: "1000000 times'
   kind: promise
   why: Compatibility (accepted requests stay accepted). What `string` makes is as short as it can be known to be; upstream takes it to be of any size.
 - match: '^strings: .*\.join\(.*Barque: "Forbidden: estimated rule cost[^&]*" \| Kubernetes: "Forbidden: estimated messageExpression cost'
   kind: wording
   why: Both refuse the rule. Upstream refuses its message too, whose size it does not know.
-- match: '^quantities: quantity\(.1e30.\)'
-  kind: open
-  why: Quantities are exact to the nano in 128 bits, so they end at about 10^29. Upstream's numbers have no limit on their size.

@@ -165,9 +165,9 @@
   kind: wording
   why: An empty policy is said to be missing; upstream says that it is not supported.
 
-- match: '^autoscaling/v1\S*: .* \| /body/metadata/annotations/autoscaling.alpha.kubernetes.io/current-metrics \| Barque: "\['
-  kind: open
-  why: The JSON in the annotations of autoscaling/v1 has its keys in the order of the alphabet, and no amounts that are not set.
+- match: '\| Barque: \[\] \| Kubernetes: null$'
+  kind: promise
+  why: Compatibility (the same input does the same). A required list that is stored empty is served so. With null, writing back what was read would change the object.
 - match: '^certificates\S*: .* \| /body\S*/(username|credential-id/0|0/3) \| Barque: "(barque-admin|X509SHA256=)'
   kind: wording
   why: Each server has an administrator of its own.

@@ -13,9 +13,6 @@
   kind: wording
   why: Upstream says that an empty expression ends in column 0, and shows no line.
 
-- match: 'autoscalers: .* \| /body/metadata/annotations/autoscaling\.alpha\.kubernetes\.io/[a-z-]+ \| Barque: "[\[{].* \| Kubernetes: "[\[{]'
-  kind: open
-  why: The JSON in the annotations of autoscaling/v1 has its keys in the order of the alphabet, and neither nulls nor amounts that are not set.
 - match: '^older autoscalers: .* \| /body/details/causes \| Barque: \["[^"]*averageValue: Required value'
   kind: wording
   why: An amount that an annotation leaves out is missing; to upstream it is 0. Both refuse it.

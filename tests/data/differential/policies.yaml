@@ -1,8 +1,5 @@
 # Known differences of tests/tools/questions/policies.py.
 
-- match: '/annotations/autoscaling\.alpha\.kubernetes\.io/behavior \|'
-  kind: open
-  why: The JSON in the annotations of autoscaling/v1 has its keys in the order of the alphabet, and no nulls.
 
 - match: '^validating policies: variable twice \| /status'
   kind: promise
@@ -25,11 +22,11 @@
   why: A patch that changes nothing is no reason to ask again. Upstream sees a change in the fractions of a second that JSON drops from managedFields.
 
 - match: '^journey: scale \| /heard/0/review/request/object/(status/replicas|status/selector|metadata/(uid|creationTimestamp|resourceVersion)) \|'
-  kind: open
-  why: A Scale in a review is always made from its object, so it also has what a PUT has left out. Only its replicas count.
+  kind: promise
+  why: Compatibility (the same input does the same). A mutating webhook or policy that reads the status or uid of a Scale gets the real ones. Upstream shows only what a PUT has sent, so such a check would fail or see 0 replicas.
 - match: '^journey: (scale|scale it|patch a scale|bind|ask for a token|review [a-z ]+) \| /heard/\d/review/request/(object|oldObject)/metadata/managedFields \| Barque: "<absent>"'
   kind: open
   why: What is never stored has no managers, in reviews as in responses.
-- match: '^journey: (create with warnings|delete with old options|delete a Namespace) \| /heard/\d/review/request/options/(fieldValidation|orphanDependents|propagationPolicy|preconditions) \|'
-  kind: open
-  why: Options in reviews say what is meant, not how it was spelt; and deleting a Namespace needs no precondition of the server's own.
+- match: '^journey: delete with old options \| /heard/\d/review/request/options/propagationPolicy \| Barque: "Background"'
+  kind: promise
+  why: Compatibility (a released guard stays). A review also has the propagationPolicy that orphanDependents means, so the older option cannot bypass a policy on it.

@@ -178,33 +178,24 @@
   kind: wording
   why: Upstream does not quote the name here, and drops the warning for the line break in it.
 
-- match: '^paths: GET \S+/configmaps/%ff \| /body/(message|details/(name|kind)) \|'
-  kind: open
-  why: Both respond 404 to a name that is not UTF-8. Only upstream names the object in the details.
+- match: '^paths: GET \S+/configmaps/%ff \| /body/message \|'
+  kind: wording
+  why: Upstream escapes a byte that is not UTF-8; Barque replaces it.
 - match: '^parameters: list \?limit=(%zz|1;a=b) \| /status \| Barque: \[400'
-  kind: open
-  why: A parameter that cannot be read is refused; upstream goes on without it.
-- match: '^parameters: list \?(label|field)Selector=.&resourceVersionMatch=x \| /status'
-  kind: open
-  why: Of two faults, Barque reports the options (422) and upstream the selector (400).
+  kind: promise
+  why: Input rule. Upstream silently drops a parameter that it cannot read, and lists without a limit.
 - match: '^watches: as \S+PartialObjectMetadataList\S+ \| /status \| Barque: \[406'
-  kind: open
-  why: Events are no lists. Upstream begins the watch, and ends it at the first event.
+  kind: promise
+  why: Promise 7. A watch that cannot deliver its events is refused. Upstream begins it, and ends it at the first event.
 - match: '^bodies: (JSON|YAML) .*Barque: \[400, ".*(not valid UTF-8|end of hex escape|number out of range|holds 2 YAML documents).* \| Kubernetes: \[201'
-  kind: open
-  why: What cannot be kept as it was sent is refused; upstream replaces it or passes over it.
+  kind: promise
+  why: Input rule. Upstream silently replaces invalid text, and skips an unreadable number or a second document.
 - match: '^bodies: YAML .*---\\n\['' \| /status \| Barque: \[400'
-  kind: open
-  why: A malformed second YAML document is refused; upstream ignores it.
-- match: '^(forms|watches): .*\| /body/details \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  kind: open
-  why: Upstream's 406 and 415 have empty details if its router refuses, and none if a handler does. Barque's have none.
-- match: '^bodies: (JSON .*(\[97\]|"/v1")|(int\d\d|number or text) -0|(exact )?quantity "(\.|\+|m|Mi)"|(micro)?time "2020-01-02T3:).*\| /status \| Barque: \[400.* \| Kubernetes: \[201'
-  kind: open
-  why: Go's readers let these pass, which their formats do not allow.
-- match: '^openapi: \S+ \| /body/schemas/\S+/properties/fieldsV1/(type|\$ref) \|'
-  kind: open
-  why: What has no shape is described in place, not under a name.
+  kind: promise
+  why: Input rule. Upstream silently ignores a malformed second YAML document.
+- match: '^bodies: (exact )?quantity "(\.|\+|m|Mi)" \| /status \| Barque: \[400.* \| Kubernetes: \[201'
+  kind: promise
+  why: Input rule. Upstream silently stores 0 for a quantity without digits.
 - match: '^bodies: (micro)?time "9999-12-31\S+ \| /status'
-  kind: open
-  why: The times of `k8s-openapi` end a day earlier. Neither Barque's controllers nor other clients in Rust could read a list that holds such an object.
+  kind: promise
+  why: Compatibility (old and new members work together). Released members decode times with `k8s-openapi`, which ends a day earlier, so they could not read such an object.

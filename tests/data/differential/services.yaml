@@ -41,8 +41,14 @@
   kind: promise
   why: Compatibility (the same input does the same). Quantities are stored in canonical form, and capped at 2^63 - 1.
 - match: '^amounts: new .*\{cpu:Mi\}.* \| /status \| Barque: \[400'
-  kind: open
-  why: A suffix alone is no quantity. Upstream reads it as 0.
+  kind: promise
+  why: Input rule. Upstream silently stores 0 for a quantity without digits.
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
   kind: open
   why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.
+- match: '\| Barque: \[\] \| Kubernetes: null$'
+  kind: promise
+  why: Compatibility (the same input does the same). A required list that is stored empty is served so. With null, writing back what was read would change the object.
+- match: '/eventTime \| Barque: "[^"]+" \| Kubernetes: null$'
+  kind: version
+  why: The schema of events.k8s.io in 1.36 requires eventTime, and generated clients reject null. Barque shows firstTimestamp there.

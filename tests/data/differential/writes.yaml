@@ -92,15 +92,15 @@
 - match: '/fieldsV1/f:status/f:conditions/.*/f:last\w+Time \| Barque: "<absent>" \| Kubernetes: \{\}$'
   kind: open
   why: Upstream gives a writer the times that it has not set, as they are null there.
-- match: '^patches: json .*"path": ("data/c"|"x/data/c"|"", "value": (1|\[\]))\}?.* \| /(status|body/details/causes|body/message) \|'
-  kind: open
-  why: Upstream's library skips what stands before the first slash of a path, and does nothing for a document that is replaced by a number.
+- match: '^patches: json .*"path": ("data/c"|"x/data/c"|"", "value": 1).* \| /status \| Barque: \[422'
+  kind: promise
+  why: Input rule. Upstream silently skips what precedes the first slash of a path, and ignores the replacement of a document by a number.
+- match: '^patches: json .*"path": "", "value": \[\].* \| /body/details/causes \| Barque: \["patch: Invalid value'
+  kind: wording
+  why: Upstream quotes its decoder's error.
 - match: '\| /body/metadata/(selfLink \| Barque: "<absent>" \| Kubernetes: "a"|generation \| Barque: "<absent>" \| Kubernetes: 5)$'
   kind: open
   why: What only the server sets is not taken from clients. Upstream keeps the generation of kinds that have none, and shows a link in dry runs.
-- match: '^apply: .* \| Barque: \[400, "failed to create typed patch object.*omits key field.* \| Kubernetes: \[422'
-  kind: open
-  why: An element without its key is refused at once. Upstream takes the key to be empty, and refuses that.
 - match: '^apply: configmap, forging managers, (8|13|14)\. .* \| /body/metadata/managedFields'
   kind: open
   why: Entries that a client writes are kept as they are, or not at all. Upstream leaves out what it does not understand of them.
@@ -113,18 +113,12 @@
 - match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
   kind: open
   why: Who scales to zero owns the number of replicas. Upstream leaves the zero out of the Scale, and so nobody owns it.
-- match: '^scale: .* merge /scale \| /body/(message|details/kind) \| .* \| Kubernetes: ".*/scale'
-  kind: open
-  why: Another uid in a Scale is told of the object, for PUT and PATCH alike. Upstream names the subresource for PATCH only.
 - match: '^update: service, created by update, 1\. replace /status.* \| /status \| Barque: \[404'
-  kind: open
-  why: A status creates nothing. Upstream makes a Service of it, which has no address.
+  kind: promise
+  why: Compatibility (a released guard stays). A late write of a status gets 404, and never recreates a deleted Service. Upstream creates one that has no address.
 - match: '(pods?, .*\. delete\b|\. delete :pod).* \| (/body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds)|/lifetime) \| .* \| Kubernetes: (0|2|3|"<now>")$'
   kind: open
   why: A Pod that goes at once goes in one write, and is answered as it was. Upstream marks it first.
-- match: '^delete: namespace, held by its metadata, [45]\. .* \| (/body/metadata/deletionGracePeriodSeconds|/new version) \|'
-  kind: open
-  why: A second deletion that changes nothing writes nothing. Upstream gives the namespace a grace period of zero then.
 - match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
   kind: open
   why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
