@@ -15,9 +15,6 @@
   why: In 1.36 the role `system:node` has events of both groups.
 
 # Choices.
-- match: '^(tokens|reviews): .* \| /body/metadata/managedFields \| Barque: "<absent>"'
-  kind: open
-  why: Reviews and requests for tokens are never stored, so nobody manages their fields.
 - match: '^reviews: .* \| /body/details/causes \| Barque: \["metadata: Invalid value: .*: must be empty.* \| Kubernetes: \["metadata: Invalid value: .*managedFields'
   kind: wording
   why: Upstream shows managers in the metadata of a refused review.

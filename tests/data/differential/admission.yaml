@@ -9,9 +9,6 @@
 - match: '^quota: again, used after create what exists \| /body/0/used/secrets \| Barque: "1" \| Kubernetes: "2"'
   kind: promise
   why: Compatibility (accepted requests stay accepted). A failed create costs no quota. Upstream charges it, and may refuse the next one.
-- match: '^quota: pods, the whole quota \| /body/metadata/managedFields \| .* \| Kubernetes: .*"kube-apiserver"'
-  kind: open
-  why: A charge is no request of its own, and leaves the managers of a quota as they are.
 - match: '^scheduling: scheduling, runtime \w+ \{.overhead.: \{\}\} \| /status \| Barque: \[201'
   kind: promise
   why: Compatibility (accepted requests stay accepted). An empty overhead is none, as in protobuf, which cannot tell them apart.

@@ -115,11 +115,11 @@
   kind: promise
   why: Compatibility (a released guard stays). A string field never holds a list, which typed readers could not decode.
 - match: '^(values: \{type: array, x-list-type: set, items: \{type: object|values: \{type: string, x-int-or-string: true\} = 1|lives: Versioned ).* \| /body/metadata/managedFields \|'
-  kind: open
-  why: Upstream drops all managers when it cannot work out their fields.
-- match: '^lives: Versioned PATCH v2/a\S+ apply .* \| Kubernetes: .*before-first-apply'
-  kind: open
-  why: Upstream has dropped the managers before.
+  kind: promise
+  why: Apply a custom resource, update it with such a value or through such a version, then apply a changed label as the same manager. 0.4.0 accepts that. Upstream has dropped all managers at the update, and reports a conflict with before-first-apply.
+- match: '^lives: Versioned PATCH v2/a\S+ apply .* \| /body/(message|details/causes) \| .* \| Kubernetes: .*before-first-apply'
+  kind: wording
+  why: A conflict names another manager, because upstream has dropped the earlier ones.
 - match: '^values: \{type: array, x-list-type: set, items: number\} = \[1, 1\.0\] \| /status \| Barque: \[422'
   kind: promise
   why: Compatibility (a released guard stays). A set never holds the same number twice, as `1` and `1.0`.

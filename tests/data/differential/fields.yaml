@@ -1,26 +1,14 @@
 
 # All kinds.
-- match: '/fieldsV1/.*/f:(\w+Time|time) \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  kind: open
-  why: Upstream gives a writer the times that it has not set, as they are null there.
 
-- match: ': apply metadata.namespace = .* \| /body/metadata/managedFields/\d/time \| Barque: "<absent>"'
-  kind: open
-  why: Upstream takes a namespace that it is going to correct for a change, and notes its time.
 
 # The core without Pods; networking, storage, discovery and events.
-- match: '^((events.k8s.io/)?v1/events|storage.k8s.io/v1/volumeattachments): .* \| /body/metadata/managedFields/\d/fieldsV1/.*f:(series|(at|de)tachError)/\. \| Barque: "<absent>"'
-  kind: open
-  why: An empty struct is owned as a leaf. Upstream has a time in it that is null.
-- match: '^(v1/limitranges|discovery.k8s.io/v1/endpointslices|storage.k8s.io/v1/csinodes): .* \| /body/metadata/managedFields(/\d/fieldsV1/(.*/)?f:(endpoints|ports|topologyKeys))? \| Barque: "<absent>" \| Kubernetes: (\{\}|.*"f:spec": \{"f:(limits|drivers)": \{\}\}\}\}\])$'
-  kind: open
-  why: Upstream tells null from an empty list where Go always writes one, and has somebody own it.
-- match: '^v1/persistentvolumeclaims: .*/f:dataSourceRef/f:apiGroup \| Barque: "<absent>"'
-  kind: open
-  why: Go writes null for a group that is not set, and has somebody own it.
+- match: '^discovery.k8s.io/v1/endpointslices: create (endpoints|ports) = .\[\]. \| /body/metadata/managedFields/\d/fieldsV1/f:(endpoints|ports) \| Barque: "<absent>"'
+  kind: promise
+  why: Read a slice without ports, patch it with an empty list of ports, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Upstream records a manager of the empty list, so the PUT gets 409.
 - match: '^v1/serviceaccounts: (create|update) secrets.* \| /body/metadata/managedFields \| Barque: \[.* \| Kubernetes: "<absent>"$'
-  kind: open
-  why: Upstream forgets all managers of an account that lists a Secret without a name.
+  kind: promise
+  why: Apply a ServiceAccount, patch in a Secret without a name and remove it again, then apply a changed label as the same manager. 0.4.0 accepts that. Upstream has dropped all managers at the update, and reports a conflict with before-first-apply.
 - match: '^v1/persistentvolumes: create spec.capacity = .\{\}. \| /body/details/causes \| Barque: \["spec.capacity: Unsupported value: null'
   kind: wording
   why: An empty map is none.
@@ -31,8 +19,8 @@
   kind: wording
   why: Barque warns before it finds that the cluster has no such family.
 - match: '^discovery.k8s.io/v1/endpointslices: update .*deprecatedTopology.* \| /body/metadata/generation \| Barque: 1 '
-  kind: open
-  why: Upstream counts a change, and then drops it.
+  kind: promise
+  why: Read a slice, patch it with its own endpoints plus a deprecatedTopology, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Upstream raises the generation, so the PUT gets 409.
 - match: '^storage.k8s.io/v1/storageclasses: table reclaimPolicy = .. \| /body/0/2 \| Barque: "Delete"'
   kind: wording
   why: An empty policy is shown as the one that holds.
@@ -61,8 +49,8 @@
   kind: wording
   why: A network with zeros in front is refused, and not compared with another.
 - match: '^networking.k8s.io/v1/networkpolicies: (update|apply) .* = .\[\]. \| /body/metadata/generation \| Barque: 1 \| Kubernetes: 2$'
-  kind: open
-  why: Upstream counts an empty list in place of none as a change, and then stores none.
+  kind: promise
+  why: Read a NetworkPolicy, patch it with an empty list in place of none, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Upstream raises the generation, so the PUT gets 409.
 - match: '^v1/persistentvolumeclaims: status.allocatedResources.*/causes \| Barque: \["[^"]*must be a valid resource quantity[^"]*"\] \| Kubernetes: \[\]$'
   kind: wording
   why: Barque also looks at the amount of a resource whose name is wrong.
@@ -110,15 +98,9 @@
 - match: '^batch/v1/jobs: create metadata.name = .*/causes \| Barque: \["metadata.labels: .*Kubernetes: \[\]$'
   kind: wording
   why: A Job has the labels of its template, and so its name in one, before it is validated. Upstream adds them later.
-- match: '^(v1/pods|batch/v1/\w+): .*/f:(projected/f:sources|scaleIO/f:secretRef|podFailurePolicy/(f:rules|\.)) \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  kind: open
-  why: Upstream gives a writer these fields when it has not set them, as they are null there.
 - match: '^apps/v1/daemonsets: .*rollingUpdate = .\{\}. \| .*rollingUpdate/(\.|(f:)?max\w+) \| Barque: "<absent>" \| Kubernetes: (0|\{\})$'
   kind: promise
   why: Compatibility (accepted requests stay accepted). Beside OnDelete upstream stores zeros for these, and then refuses a patch that only sets the type to RollingUpdate.
-- match: '^v1/pods: delete \| /body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds) '
-  kind: open
-  why: A Pod without a node goes in one write. Upstream first marks it as deleted.
 
 # What governs a cluster: admission, definitions, aggregation, autoscaling, certificates, leases, flow control, roles, devices.
 - match: '^(apiextensions|apiregistration)\S*: create metadata.* \| Kubernetes: \[(422, \[)?"metadata.generateName: Invalid value: [^|]*must be `?spec'
@@ -127,30 +109,24 @@
 - match: '^(apiextensions|apiregistration|certificates|resource)\S*: table status.* \| /status \| Barque: \[200, null\] \| Kubernetes: \[406, '
   kind: promise
   why: Compatibility (accepted requests stay accepted). Barque shows the status of every kind as a table; upstream has none for these.
-- match: '^flowcontrol\S*/flowschemas: (update|apply|status|delete).* \| /body/metadata/managedFields'
-  kind: open
-  why: The server writes the conditions of a FlowSchema under another name, and by an update where upstream applies.
 - match: '^apiextensions\S*: create spec.*/causes \| Barque: \[\] \| Kubernetes: \["(spec.version: |status.storedVersions: .*must have the storage version)'
   kind: wording
   why: What is wrong with a version is said once. Upstream repeats it for fields that it derives.
 - match: '^apiextensions\S*: create spec.versions.0.schema.openAPIV3Schema = .*/causes \| Barque: \[".* \| Kubernetes: \[\]$'
   kind: wording
   why: Of a schema with keywords that are not supported, Barque tells the other problems as well.
-- match: '^(admissionregistration|apiextensions|autoscaling|rbac|resource)\S*: .* = .(\[\]|\{\}). \| (/body/metadata/generation \| Barque: 1 \| Kubernetes: 2$|/body/(status/conditions|metadata/managedFields\S*) \| Barque: "<absent>")'
-  kind: open
-  why: An empty list or map is none. Upstream tells them apart in JSON, until it has stored the object.
+- match: '^(admissionregistration|apiextensions|autoscaling|rbac|resource)\S*: .* = .(\[\]|\{\}). \| /body/metadata/(generation \| Barque: 1 \| Kubernetes: 2$|managedFields\S* \| Barque: "<absent>")'
+  kind: promise
+  why: Read a stored object, patch it with an empty list or map in place of none, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Upstream raises the generation or records a manager, so the PUT gets 409.
 - match: '^admissionregistration\S*: (update|apply) \S*caBundle = .. \| /body/metadata/generation \| Barque: 1 \| Kubernetes: 2$'
-  kind: open
-  why: An empty list or map is none. Upstream tells them apart in JSON, until it has stored the object.
+  kind: promise
+  why: Read a webhook configuration, patch it with an empty caBundle in place of none, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Upstream raises the generation, so the PUT gets 409.
 - match: '^autoscaling/v2\S*: create spec.behavior.scale\w+.policies = .\[\]. .*Kubernetes: .*must specify at least one Policy'
   kind: promise
   why: Compatibility (accepted requests stay accepted). An empty list of policies gets the defaults. Upstream refuses it in JSON.
 - match: '^resource\S*/resourceclaimtemplates: create spec.metadata.\w+ = .\[\]. \| /body/details/causes \| Barque: \[\]'
   kind: wording
   why: An empty list or map is none. Upstream tells them apart in JSON, until it has stored the object.
-- match: '^(rbac|resource)\S*: update (rules|spec.devices) left out \| /body/metadata/managedFields\S* \| Barque: "<absent>"'
-  kind: open
-  why: Upstream gives a writer the lists that it has left out, as they are null there.
 - match: '^(apiextensions|certificates|resource)\S*: .*/causes \| Barque: \[.*Invalid value: (\[\]|\\"\\"): (.{20}).* \| Kubernetes: \[.*Invalid value: null: \3'
   kind: wording
   why: What is missing is shown as empty, where Go has nil.

@@ -1,8 +1,5 @@
 # Known differences of tests/tools/questions/governance.py.
 
-- match: '/f:(lastTransitionTime|lastUpdateTime|conditions) \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  kind: open
-  why: Upstream gives a writer the times and lists that it has not set, as they are null there.
 - match: '/causes \| Barque: \[.*(Invalid|Duplicate) value: [{\[].* \| Kubernetes: \[.*(Invalid|Duplicate) value: \{\\"[A-Z]'
   kind: wording
   why: Errors show values as the API has them. Upstream shows its internal structs.

@@ -27,9 +27,6 @@
 - match: '^annotations: .*\{containers: .* \| /warnings \| Barque: \["[^,]*deprecated since v1.30[^,]*"\] \| Kubernetes: \[\]$'
   kind: wording
   why: Barque warns of the annotation also if the container has the field, which may have come from it.
-- match: '/fieldsV1/.*/f:\w+Time \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  kind: open
-  why: Upstream gives a writer the times that it has not set, as they are null there.
 - match: '^annotations: .*/a: (localhost/|other|)\}\} .*/warnings \| Barque: \[\] \| Kubernetes: \["[^,]*deprecated since v1.30[^,]*"\]$'
   kind: wording
   why: Barque does not warn of a Pod that it refuses.
@@ -42,5 +39,5 @@
   kind: promise
   why: Compatibility (accepted requests stay accepted). Upstream lets a gated Pod have a new affinity to nodes, but not an empty one.
 - match: '^(resize|ephemeral containers): .*activeDeadlineSeconds: 1\}.* \| /body/metadata/managedFields'
-  kind: open
-  why: Upstream makes the writer the owner of fields that the subresource has not let through.
+  kind: promise
+  why: Patch a Pod's resize with an activeDeadlineSeconds, which is dropped, then apply that field to the Pod. 0.4.0 accepts that. Upstream has made the first writer its owner, and returns 409.

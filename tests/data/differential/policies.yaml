@@ -18,15 +18,12 @@
   kind: wording
   why: A line break in a warning becomes a space. Upstream drops the warning.
 - match: '^mutating webhooks: (not again without a change|again after an unknown field) \| /heard \|'
-  kind: open
-  why: A patch that changes nothing is no reason to ask again. Upstream sees a change in the fractions of a second that JSON drops from managedFields.
+  kind: promise
+  why: Create an object with two webhooks, of which the first appends to a list and is IfNeeded, and the second's patch changes nothing. 0.4.0 appends once. Upstream sees a change in the fractional seconds of managedFields, and appends twice.
 
 - match: '^journey: scale \| /heard/0/review/request/object/(status/replicas|status/selector|metadata/(uid|creationTimestamp|resourceVersion)) \|'
   kind: promise
   why: Compatibility (the same input does the same). A mutating webhook or policy that reads the status or uid of a Scale gets the real ones. Upstream shows only what a PUT has sent, so such a check would fail or see 0 replicas.
-- match: '^journey: (scale|scale it|patch a scale|bind|ask for a token|review [a-z ]+) \| /heard/\d/review/request/(object|oldObject)/metadata/managedFields \| Barque: "<absent>"'
-  kind: open
-  why: What is never stored has no managers, in reviews as in responses.
 - match: '^journey: delete with old options \| /heard/\d/review/request/options/propagationPolicy \| Barque: "Background"'
   kind: promise
   why: Compatibility (a released guard stays). A review also has the propagationPolicy that orphanDependents means, so the older option cannot bypass a policy on it.

@@ -1,8 +1,8 @@
 # Known differences of the topic `services`; all.yaml tells the form.
 
-- match: '^events: seen \{series.*/f:lastObservedTime \| Barque: "<absent>"|^endpoints: slice \{ports:\[\]\} \| .*/f:ports \| Barque: "<absent>"'
-  kind: open
-  why: Upstream gives a writer what it has not set, where Go always writes something.
+- match: '^endpoints: slice \{ports:\[\]\} \| .*/f:ports \| Barque: "<absent>"'
+  kind: promise
+  why: Read a slice without ports, patch it with an empty list of ports, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Upstream records a manager of the empty list, so the PUT gets 409.
 
 # Allocation.
 - match: 'Barque: \[422, .*provided port is .* \| Kubernetes: \[500, .*failed to allocate requested HealthCheck NodePort'
@@ -44,8 +44,8 @@
   kind: promise
   why: Input rule. Upstream silently stores 0 for a quantity without digits.
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
-  kind: open
-  why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.
+  kind: promise
+  why: Create a Service, patch it to ExternalName, then apply internalTrafficPolicy Local as another manager. 0.4.0 accepts that. Upstream keeps an owner of the dropped field, and returns 409.
 - match: '\| Barque: \[\] \| Kubernetes: null$'
   kind: promise
   why: Compatibility (the same input does the same). A required list that is stored empty is served so. With null, writing back what was read would change the object.

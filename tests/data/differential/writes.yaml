@@ -89,39 +89,30 @@
   kind: wording
   why: Upstream puts the key in etcd before the same words.
 
-- match: '/fieldsV1/f:status/f:conditions/.*/f:last\w+Time \| Barque: "<absent>" \| Kubernetes: \{\}$'
-  kind: open
-  why: Upstream gives a writer the times that it has not set, as they are null there.
 - match: '^patches: json .*"path": ("data/c"|"x/data/c"|"", "value": 1).* \| /status \| Barque: \[422'
   kind: promise
   why: Input rule. Upstream silently skips what precedes the first slash of a path, and ignores the replacement of a document by a number.
 - match: '^patches: json .*"path": "", "value": \[\].* \| /body/details/causes \| Barque: \["patch: Invalid value'
   kind: wording
   why: Upstream quotes its decoder's error.
-- match: '\| /body/metadata/(selfLink \| Barque: "<absent>" \| Kubernetes: "a"|generation \| Barque: "<absent>" \| Kubernetes: 5)$'
-  kind: open
-  why: What only the server sets is not taken from clients. Upstream keeps the generation of kinds that have none, and shows a link in dry runs.
-- match: '^apply: configmap, forging managers, (8|13|14)\. .* \| /body/metadata/managedFields'
-  kind: open
-  why: Entries that a client writes are kept as they are, or not at all. Upstream leaves out what it does not understand of them.
+- match: '\| /body/metadata/selfLink \| Barque: "<absent>" \| Kubernetes: "a"$'
+  kind: promise
+  why: Apply a manifest that has a selfLink, then run kubectl diff on it. Against 0.4.0 it finds nothing. Upstream returns the link in dry runs although it never stores it, which is a permanent difference.
+- match: '^apply: configmap, forging managers, (8|13)\. .* \| /body/metadata/managedFields'
+  kind: promise
+  why: Apply two keys, patch an unknown apiVersion or path element into that manager's entry, then apply one key. 0.4.0 prunes the other. Upstream has dropped or replaced the entry, and keeps the key.
 - match: '^drawn: deployment 13, .* \| /body/metadata/managedFields/\d/fieldsV1/f:spec/f:replicas \| Barque: \{\}'
-  kind: open
-  why: Who has set the replicas by an update keeps them when a Scale with the same number is written. Upstream forgets that owner.
-- match: '^token: .* post /token.* \| /body/metadata/managedFields \| Barque: "<absent>"'
-  kind: open
-  why: A TokenRequest is not stored, and has no managers.
+  kind: promise
+  why: Create a Deployment with 2 replicas, write a Scale of 2, apply it with 2 replicas and then without any. 0.4.0 keeps 2. Upstream has forgotten the creator's ownership, and scales down to 1.
 - match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
-  kind: open
-  why: Who scales to zero owns the number of replicas. Upstream leaves the zero out of the Scale, and so nobody owns it.
+  kind: promise
+  why: Apply a Deployment with 2 replicas, scale it to zero, then apply it again. 0.4.0 reports a conflict and starts no Pod. Upstream gives a zero no owner, and scales up.
 - match: '^update: service, created by update, 1\. replace /status.* \| /status \| Barque: \[404'
   kind: promise
   why: Compatibility (a released guard stays). A late write of a status gets 404, and never recreates a deleted Service. Upstream creates one that has no address.
-- match: '(pods?, .*\. delete\b|\. delete :pod).* \| (/body/metadata/(generation|deletionTimestamp|deletionGracePeriodSeconds)|/lifetime) \| .* \| Kubernetes: (0|2|3|"<now>")$'
-  kind: open
-  why: A Pod that goes at once goes in one write, and is answered as it was. Upstream marks it first.
-- match: '(namespace, finalize, 2\. .*|(servicecidrs|resourceclaims), 8\. .*) \| /body/metadata/managedFields/\d/fieldsV1/f:(spec|metadata) \|'
-  kind: open
-  why: Fields that a door does not let through do not change hands. Upstream gives some of them to the writer all the same.
+- match: '(servicecidrs|resourceclaims), 8\. .* \| /body/metadata/managedFields/\d/fieldsV1/f:metadata \|'
+  kind: promise
+  why: Apply a label to a ServiceCIDR's status, which drops it, then apply that label to the object as another manager. 0.4.0 accepts that. Upstream has made the first writer its owner, and returns 409.
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
-  kind: open
-  why: A field that goes with a Service's type is nobody's. Upstream goes on naming a manager of it.
+  kind: promise
+  why: Create a Service, patch it to ExternalName, then apply internalTrafficPolicy Local as another manager. 0.4.0 accepts that. Upstream keeps an owner of the dropped field, and returns 409.

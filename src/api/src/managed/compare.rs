@@ -41,7 +41,7 @@ pub(super) fn atom<'a>(ty: Option<&'a Type>, a: Option<&Value>, b: Option<&Value
 }
 
 /// The path element of a list element: `k:{...}`; `None` when it lacks every
-/// key field.
+/// key field, and none has a default.
 pub(super) fn keyed_element(keys: &[String], items: &Type, item: &Value) -> Option<String> {
     let map = item.as_object()?;
     let mut parts: BTreeMap<&str, &Value> = BTreeMap::new();
@@ -53,7 +53,14 @@ pub(super) fn keyed_element(keys: &[String], items: &Type, item: &Value) -> Opti
         }
     }
     if parts.is_empty() {
-        return None;
+        // A string that Go always writes defaults to "", which is for validation to refuse.
+        static EMPTY: Value = Value::String(String::new());
+        let [key] = keys else { return None };
+        let field = items.as_struct()?.field(key)?;
+        if field.zero != Zero::Written || !matches!(field.ty, Type::String) {
+            return None;
+        }
+        parts.insert(key, &EMPTY);
     }
     let mut text = Vec::with_capacity(64);
     text.extend_from_slice(b"k:");

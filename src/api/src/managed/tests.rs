@@ -447,14 +447,14 @@ fn malformed_configurations_are_refused() {
         "failed to create typed patch object (default/web; apps/v1, Kind=Deployment): .spec.foo: field not declared in schema"
     );
     let containers = |list: Value| deployment(json!({"template": {"spec": {"containers": list}}}));
-    let error = refuse(containers(json!([{"name": "a", "image": 1}, {"name": "a"}, {"image": "x"}])));
+    let error = refuse(containers(json!([{"name": "a", "image": 1}, {"name": "a"}, {"image": 2}, null])));
     assert_eq!(
         error.message,
         "failed to create typed patch object (default/web; apps/v1, Kind=Deployment): errors:\n  \
          .spec.template.spec.containers[name=\"a\"].image: expected string, got &value.valueUnstructured{Value:1}\n  \
          .spec.template.spec.containers: duplicate entries for key [name=\"a\"]\n  \
-         .spec.template.spec.containers: element 2: associative list with keys has an element that omits key field \
-         \"name\" (and doesn't have default value)"
+         .spec.template.spec.containers[name=\"\"].image: expected string, got &value.valueUnstructured{Value:2}\n  \
+         .spec.template.spec.containers: element 3: associative list with keys may not have a null element"
     );
     let mut config = deployment(json!({}));
     config.set(&["metadata", "managedFields"], json!([]));

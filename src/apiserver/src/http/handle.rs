@@ -532,6 +532,10 @@ impl Call {
             managed::manager_name(&options.field_manager, agent)
         };
         let request_id = self.request_id()?;
+        let reader = self.reader();
+        if options_kind != "DeleteOptions" && self.query.text("fieldValidation") == "Warn" {
+            reader.memo.record_option("fieldValidation", json!("Warn"));
+        }
         Ok(RequestContext {
             dry_run: options.dry_run,
             field_manager: Arc::from(manager.as_ref()),
@@ -540,7 +544,7 @@ impl Call {
             force: options.force,
             request_id,
             fingerprint: request_id.map(|_| Fingerprint::of(self.query.pairs(), &self.body)),
-            ..self.reader()
+            ..reader
         })
     }
 

@@ -24,7 +24,9 @@ use super::query::{ListOptions, VersionMatch, delete_options, parse_version};
 use super::respond::{add_warnings, finished_response, json_response, success};
 use super::select::Selector;
 use crate::audit;
-use crate::pipeline::{Consistency, Decoded, DeleteOptions, Door, Patch, Target, Written, attributes, scale_of};
+use crate::pipeline::{
+    Consistency, Decoded, DeleteOptions, Door, Patch, RequestContext, Target, Written, attributes, scale_of,
+};
 
 impl Api {
     pub(super) async fn resource(
@@ -126,9 +128,7 @@ impl Api {
                     return Err(method_not_allowed());
                 }
                 let accepted = accepted(&call.headers, &call.query, Offer::of(&row, false).of_list())?;
-                let (delete, dry_run) = self.delete_options(call)?;
-                let mut context = call.writer("DeleteOptions", false)?;
-                context.dry_run = dry_run;
+                let (delete, context) = self.deletion(call)?;
                 self.pipeline.authorize_target(&context, "deletecollection", &target, "")?;
                 self.authorize_revealing(&context, "list", &target)?;
                 let mut options = ListOptions::parse(&call.query)?;
@@ -224,9 +224,7 @@ impl Api {
             }
             Method::DELETE => {
                 allow(&row, Verb::Delete)?;
-                let (delete, dry_run) = self.delete_options(call)?;
-                let mut context = call.writer("DeleteOptions", false)?;
-                context.dry_run = dry_run;
+                let (delete, context) = self.deletion(call)?;
                 let written = Box::pin(self.pipeline.delete(&context, &target, &delete)).await?;
                 if written.removed && !row.returns_deleted {
                     let mut details = json!({"name": target.name, "kind": row.plural, "uid": written.record.uid()});
@@ -459,13 +457,20 @@ impl Api {
         self.succeeded(&accepted, &complaints, &written)
     }
 
-    fn delete_options(&self, call: &Call) -> Result<(DeleteOptions, bool), StatusError> {
-        if call.body.is_empty() {
-            return delete_options(&call.query, None);
+    fn deletion(&self, call: &Call) -> Result<(DeleteOptions, RequestContext), StatusError> {
+        let (orphan, body) = if call.body.is_empty() {
+            (call.query.flag("orphanDependents")?, None)
+        } else {
+            let format = super::negotiate::body_format(&call.headers)?;
+            let body = call.decode_as(format, self, "v1", "DeleteOptions")?.value;
+            (body["orphanDependents"].as_bool(), Some(body))
+        };
+        let (options, dry_run) = delete_options(&call.query, body.as_ref())?;
+        let context = RequestContext { dry_run, ..call.writer("DeleteOptions", false)? };
+        if let Some(orphan) = orphan {
+            context.memo.record_option("orphanDependents", json!(orphan));
         }
-        let format = super::negotiate::body_format(&call.headers)?;
-        let decoded = call.decode_as(format, self, "v1", "DeleteOptions")?;
-        delete_options(&call.query, Some(&decoded.value))
+        Ok((options, context))
     }
 
     fn presenter(&self, call: &Call, row: &Arc<Resource>, accepted: &Accepted) -> Result<Presenter, StatusError> {

@@ -47,10 +47,7 @@ impl Pipeline {
     ) -> Result<Written, StatusError> {
         let context = &context.for_one_operation();
         self.authorize_target(context, "delete", target, "")?;
-        let mut written = self.delete_authorized(context, &self.storage_target(target), options).await?;
-        if written.removed && !context.trusted && &*target.resource.storage == "pods" {
-            written.record = removed_pod(written.record, options, self.world.now());
-        }
+        let written = self.delete_authorized(context, &self.storage_target(target), options).await?;
         self.shown_written(target, written).await
     }
 
@@ -93,7 +90,7 @@ impl Pipeline {
             let name = &record.key().object;
             let target = Target::new(&collection.resource, &*name.namespace, &*name.name);
             // Each deletion asks for itself.
-            let context = RequestContext { memo: Arc::default(), ..context.clone() };
+            let context = context.for_one_operation();
             async move { self.delete_authorized(&context, &target, options).await }
         }))
         .buffered(COLLECTION_WORKERS);
@@ -132,12 +129,13 @@ impl Pipeline {
         };
         self.mutate(&request, &mut Object::clone(old))?;
         let admitted = self.admit(&request, old)?;
-        self.plan_deletion(target, snapshot, record, options, admitted)
+        self.plan_deletion(context, target, snapshot, record, options, admitted)
     }
 
     /// The transaction of a deletion that has been admitted.
     pub(super) fn plan_deletion(
         &self,
+        context: &RequestContext,
         target: &Target,
         snapshot: &Snapshot,
         record: &Arc<Record>,
@@ -150,6 +148,13 @@ impl Pipeline {
         plan.preconditions.push(Precondition::Revision(record.key().clone(), record.revision()));
         match decide(&target.resource.storage, old, options, self.world.now()) {
             Deletion::Remove => {
+                // A Pod above the size limit cannot be written, but must still be removable.
+                if &*target.resource.storage == "pods"
+                    && record.bytes().len() <= self.options.max_object_bytes
+                    && let Some(last) = last_version(context, old, self.world.now())
+                {
+                    plan.put(record.key().clone(), &last);
+                }
                 plan_removal(target, snapshot, record, &mut plan);
                 plan.take_along(admitted);
                 Ok(Planned::Write(plan))
@@ -164,19 +169,21 @@ impl Pipeline {
     }
 }
 
-/// The response for a Pod that was removed in one write. Upstream marks it first, and returns that version.
-fn removed_pod(record: Arc<Record>, options: &DeleteOptions, now: Timestamp) -> Arc<Record> {
-    let mut pod = Arc::unwrap_or_clone(record.object_once());
-    // A retry of a deletion that only marked the Pod gets the first response.
-    if pod_grace(&pod, options) > 0 || pod.integer(&["metadata", "deletionGracePeriodSeconds"]) == Some(0) {
-        return record;
+/// The last version of a Pod that goes at once, which upstream writes before it removes the Pod.
+/// `None` if the current version will do.
+fn last_version(context: &RequestContext, pod: &Object, now: Timestamp) -> Option<Object> {
+    // The usual end of a Pod, once its node has stopped it, costs no extra version.
+    if pod.is_terminating() && (context.trusted || pod.integer(&["metadata", "deletionGracePeriodSeconds"]) == Some(0))
+    {
+        return None;
     }
+    let mut last = pod.clone();
     if !pod.is_terminating() && pod.generation() > 0 {
-        pod.set(&["metadata", "generation"], json!(pod.generation() + 1));
+        last.set(&["metadata", "generation"], json!(pod.generation().saturating_add(1)));
     }
-    pod.set(&["metadata", "deletionTimestamp"], json!(format_time(now)));
-    pod.set(&["metadata", "deletionGracePeriodSeconds"], json!(0));
-    Arc::new(Record::seal(record.key().clone(), &Draft::encode(&pod), record.revision()))
+    last.set(&["metadata", "deletionTimestamp"], json!(format_time(now)));
+    last.set(&["metadata", "deletionGracePeriodSeconds"], json!(0));
+    Some(last)
 }
 
 /// Adds the removal of a record and of what it holds.
@@ -303,6 +310,9 @@ fn decide_again(storage: &str, old: Object, options: &DeleteOptions) -> Deletion
     }
     let had = old.finalizers();
     let same = had.len() == wanted.len() && wanted.iter().all(|finalizer| had.contains(&finalizer.as_str()));
+    // As upstream, a Namespace that its spec no longer holds gets a grace period now.
+    let lacks_grace = storage == "namespaces" && old.get(&["metadata", "deletionGracePeriodSeconds"]).is_none();
+    let shortened = shortened.or(lacks_grace.then_some(0));
     if same && shortened.is_none() {
         return Deletion::Pending;
     }
@@ -493,6 +503,10 @@ mod tests {
         assert_eq!(decide("namespaces", &held, &DeleteOptions::default(), now()), Deletion::Pending);
         let foreground = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::default() };
         assert_eq!(decide("namespaces", &held, &foreground, now()), Deletion::Pending);
+        let emptied = object(json!({"metadata": {"deletionTimestamp": "2026-11-01T00:00:00Z", "finalizers": ["x/y"]}}));
+        let again = marked(decide("namespaces", &emptied, &DeleteOptions::default(), now()));
+        assert_eq!(again.integer(&["metadata", "deletionGracePeriodSeconds"]), Some(0));
+        assert_eq!(decide("namespaces", &again, &DeleteOptions::default(), now()), Deletion::Pending);
     }
 
     #[test]

@@ -265,7 +265,11 @@ impl Pipeline {
     }
 
     fn first_record(&self, results: Vec<OpResult>, target: &Target) -> Result<Arc<Record>, StatusError> {
-        let first = results.into_iter().next();
+        let mut results = results.into_iter();
+        let first = results.next();
+        // A Pod may be marked and then removed. The response has the revision of the removal.
+        let is_target = |result: &OpResult| result.record.as_ref().is_some_and(|record| *record.key() == target.key());
+        let first = results.next().filter(is_target).or(first);
         let now = || self.store.view().snapshot().get(&target.key()).cloned();
         first
             .and_then(|result| result.record.or_else(|| now().filter(|record| record.revision() == result.revision)))

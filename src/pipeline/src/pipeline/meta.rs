@@ -30,7 +30,8 @@ pub(super) fn match_type(row: &Resource, object: &mut Object) -> Result<(), Stat
         [("apiVersion", expected.as_str(), "API version"), ("kind", row.kind.as_ref(), "kind")]
     {
         let given = object.text(&[field]);
-        if given.is_empty() {
+        // `/v1` is `v1` with its empty group spelled out.
+        if given.is_empty() || (given == "/v1" && expected == "v1") {
             if object.get(&[field]).is_some_and(|value| !value.is_string() && !value.is_null()) {
                 return Err(StatusError::bad_request(format!("the {text} in the data is not a string")));
             }

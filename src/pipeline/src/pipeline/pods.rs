@@ -189,7 +189,7 @@ impl Pipeline {
             }
             let disrupted = self.disrupted(record);
             // The eviction has been admitted; its deletion is not asked about again.
-            let mut planned = self.plan_deletion(target, snapshot, &disrupted, &options, admitted)?;
+            let mut planned = self.plan_deletion(context, target, snapshot, &disrupted, &options, admitted)?;
             if let Planned::Write(plan) = &mut planned
                 && let Some((budget, spent)) = self.spend(target, snapshot, record.object())?
             {

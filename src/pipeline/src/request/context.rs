@@ -110,7 +110,7 @@ impl RequestContext {
     /// makes up must not reach another one of the same caller.
     #[must_use]
     pub(crate) fn for_one_operation(&self) -> Self {
-        Self { memo: Arc::default(), conversions: super::conversions::Memo::default(), ..self.clone() }
+        Self { memo: Arc::new(self.memo.fresh()), conversions: super::conversions::Memo::default(), ..self.clone() }
     }
 
     /// The context of a part of the server itself; `term` is the one a leader

@@ -103,6 +103,7 @@ struct State {
     numbers: Vec<u64>,
     notes: HashMap<&'static str, String>,
     now: Option<Timestamp>,
+    sent_options: Vec<(&'static str, Value)>,
 }
 
 /// The memory of one request.
@@ -119,6 +120,20 @@ impl Memo {
     /// The memo of a request whose time is already fixed.
     pub(crate) fn at(now: Timestamp) -> Self {
         Self(Mutex::new(State { now: Some(now), ..State::default() }))
+    }
+
+    /// A memo for another operation of the same request.
+    pub(crate) fn fresh(&self) -> Self {
+        Self(Mutex::new(State { sent_options: self.sent_options(), ..State::default() }))
+    }
+
+    /// Records an option whose parsed form does not tell that it was sent. Admission reviews show it.
+    pub fn record_option(&self, name: &'static str, value: Value) {
+        self.0.lock().sent_options.push((name, value));
+    }
+
+    pub(crate) fn sent_options(&self) -> Vec<(&'static str, Value)> {
+        self.0.lock().sent_options.clone()
     }
 
     /// The answer, if it is known.

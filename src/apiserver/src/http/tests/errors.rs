@@ -342,3 +342,10 @@ async fn errors_have_the_details_that_upstream_gives() {
     let list = patch("application/json-patch+json", r#"[{"op": "replace", "path": "", "value": []}]"#);
     assert_eq!(cluster.send(list).await.expect(422)["details"]["causes"][0]["field"], "patch");
 }
+
+#[tokio::test]
+async fn the_empty_group_may_be_spelled_out() {
+    let cluster = Cluster::start().await;
+    let body = Body::from(r#"{"apiVersion": "/v1", "metadata": {"name": "a"}}"#);
+    assert_eq!(cluster.send(request(Method::POST, CONFIG_MAPS, &[], body)).await.expect(201)["apiVersion"], "v1");
+}

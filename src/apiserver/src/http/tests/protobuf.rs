@@ -105,7 +105,7 @@ async fn watchers_share_events_also_of_objects_that_leave() {
         for query in ["", "&labelSelector=team%3Dred"] {
             let path = format!("{PODS}?watch=1&resourceVersion={start}{query}");
             let (mut json, mut binary) = (open(&cluster, &path, JSON).await, open(&cluster, &path, MEDIA_TYPE).await);
-            for _ in 0..4 {
+            for _ in 0..5 {
                 let event: Value = serde_json::from_slice(&next(&mut json).await).unwrap();
                 let expected =
                     watch_frame(event["type"].as_str().unwrap(), &encode_protobuf(&event["object"]).unwrap());

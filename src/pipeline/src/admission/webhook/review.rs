@@ -43,6 +43,9 @@ fn options(request: &AdmissionRequest<'_>) -> Value {
     if context.dry_run {
         options["dryRun"] = json!(["All"]);
     }
+    for (name, value) in context.memo.sent_options() {
+        options[name] = value;
+    }
     match request.operation {
         Operation::Connect => return Value::Null,
         Operation::Delete => {
@@ -51,7 +54,9 @@ fn options(request: &AdmissionRequest<'_>) -> Value {
             if let Some(seconds) = deletion.grace_period_seconds {
                 options["gracePeriodSeconds"] = json!(seconds);
             }
-            if let Some(uid) = &deletion.uid {
+            // Upstream deletes a Namespace on condition of the uid that it has read.
+            let namespace = request.old.filter(|_| &*request.target.resource.storage == "namespaces");
+            if let Some(uid) = deletion.uid.as_deref().or_else(|| namespace.map(Object::uid)) {
                 options["preconditions"]["uid"] = json!(uid);
             }
             if let Some(version) = &deletion.resource_version {

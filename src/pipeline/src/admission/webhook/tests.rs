@@ -392,3 +392,18 @@ async fn a_webhook_sees_null_keys_and_can_remove_them() {
     assert_eq!(world.review(0)["object"].get("lastTimestamp"), Some(&Value::Null));
     assert_eq!(written.record.object().get(&["lastTimestamp"]), None);
 }
+
+#[tokio::test]
+async fn a_review_has_the_options_that_were_sent_and_the_uid_of_a_namespace() {
+    let world = World1::start(allow).await;
+    let rule = json!({"operations": ["DELETE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["namespaces"]});
+    world.register(VALIDATING, "v", &[("guard", json!({"rules": [rule]}))]).await;
+    let (context, target) = (Cluster::context(), world.pipeline.target("namespaces", "", "").expect("served"));
+    let created =
+        world.pipeline.create(&context, &target, parse(json!({"metadata": {"name": "a"}}))).await.expect("created");
+    context.memo.record_option("orphanDependents", json!(false));
+    world.pipeline.delete(&context, &target.named("a"), &DeleteOptions::default()).await.expect("deleted");
+    let options = &world.review(0)["options"];
+    assert_eq!(options["orphanDependents"], json!(false));
+    assert_eq!(options["preconditions"]["uid"], created.record.uid());
+}

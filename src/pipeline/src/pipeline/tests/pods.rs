@@ -251,3 +251,14 @@ async fn scale_sets_replicas() {
     let error = cluster.pipeline.update_scale(&context, &target, scale).await.expect_err("negative");
     assert!(error.message.contains("must be greater than or equal to 0"), "{error}");
 }
+
+#[tokio::test]
+async fn watchers_see_the_deletion_time_of_a_pod_that_goes_at_once() {
+    let cluster = Cluster::start().await;
+    cluster.create("pods", pod("a")).await.expect("created");
+    let gone = cluster.delete("pods", "a", DeleteOptions::default()).await.expect("deleted");
+    let (events, _) = cluster.store.view().changes_of(gone.record.key());
+    let event = events.iter().find(|event| event.kind == barque_store::EventKind::Deleted).expect("an event");
+    assert!(event.record.object().is_terminating());
+    assert_eq!(event.revision(), gone.record.revision());
+}
