@@ -20,6 +20,7 @@ pub mod machine;
 pub mod managed;
 pub mod manifest;
 pub mod nfs_volumes;
+pub mod node_health;
 pub mod node_volumes;
 pub mod openapi;
 pub mod patch;
