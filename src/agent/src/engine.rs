@@ -32,6 +32,7 @@ use crate::error::AgentError;
 use crate::node::address_towards;
 use crate::options::DockerOptions;
 use crate::pods::model::{ContainerRecord, Exit, Limits, Observed, RunState, SandboxRecord};
+use crate::pods::redact::{MARK, redact};
 use crate::pods::registry::Credentials;
 use crate::state::network_directory;
 use crate::volumes::{self, MountOptions};
@@ -135,6 +136,14 @@ fn label<'a>(inspect: &'a ContainerInspectResponse, key: &str) -> &'a str {
     labels.and_then(|labels| labels.get(key)).map(String::as_str).unwrap_or_default()
 }
 
+/// Uses the values that the container was created with: its Secrets may have changed since.
+fn without_secrets(inspect: &ContainerInspectResponse, text: &str) -> String {
+    let names: Vec<&str> = label(inspect, labels::SECRET_VARIABLES).split('=').collect();
+    let lines = inspect.config.iter().flat_map(|config| config.env.iter().flatten());
+    let secrets = lines.filter_map(|line| line.split_once('=')).filter(|(name, _)| names.contains(name));
+    redact(text, secrets.map(|(_, value)| value), "")
+}
+
 /// Labels and id of a container, for finding Pods.
 pub struct Found {
     /// Id.
@@ -229,6 +238,8 @@ impl Engine {
             RunState::Exited(mut exit) => {
                 if exit.message.is_empty() {
                     exit.message = self.termination_message(id, inspect, exit.code).await;
+                } else {
+                    exit.message = without_secrets(inspect, &exit.message);
                 }
                 RunState::Exited(exit)
             }
@@ -270,7 +281,18 @@ impl Engine {
         while let Some(Ok(chunk)) = chunks.next().await {
             text.extend_from_slice(chunk.as_ref());
         }
-        String::from_utf8_lossy(&text[text.len().saturating_sub(MAX_LOG_MESSAGE)..]).into_owned()
+        without_secrets(inspect, &String::from_utf8_lossy(&text[text.len().saturating_sub(MAX_LOG_MESSAGE)..]))
+    }
+
+    /// A failed command's output without its container's Secrets. If those cannot be read, none of it is shown.
+    pub(crate) async fn redact(&self, container: &str, output: &[u8]) -> String {
+        if output.is_empty() {
+            return String::new();
+        }
+        match self.docker.inspect_container(container, None::<InspectContainerOptions>).await {
+            Ok(inspect) => without_secrets(&inspect, &String::from_utf8_lossy(output)),
+            Err(error) => format!("{MARK} ({})", message(&error)),
+        }
     }
 
     /// File on the host that takes a container's termination message.
@@ -480,4 +502,30 @@ fn run_state(state: &ContainerState, created_at: Timestamp) -> Option<RunState> 
             message: String::new(),
         }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pods::env::{Runtime, environment, secret_variables};
+    use crate::pods::testing::{desired, with_secret};
+
+    #[test]
+    fn an_error_loses_the_secrets_of_its_container_and_keeps_other_variables() {
+        let mut pod = desired(json!({"containers": [{"name": "a", "image": "i",
+            "envFrom": [{"prefix": "DB_", "secretRef": {"name": "db"}}],
+            "env": [{"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "api", "key": "key"}}},
+                    {"name": "MODE", "value": "production"}]}]}));
+        with_secret(&mut pod, "db", &[("PASSWORD", "hunter2")]);
+        with_secret(&mut pod, "api", &[("key", "c2VjcmV0cw==")]);
+        let container = &pod.spec().containers[0];
+        let names: Vec<String> = secret_variables(&pod, container).into_iter().map(|(name, _)| name).collect();
+        let config = json!({"Env": environment(&pod, container, &Runtime::default()).unwrap().lines(),
+                            "Labels": {(labels::SECRET_VARIABLES): names.join("=")}});
+        let inspect: ContainerInspectResponse = serde_json::from_value(json!({"Config": config})).unwrap();
+        let text = without_secrets(&inspect, "exec: run production -phunter2 c2VjcmV0cw==: not found");
+        assert_eq!(text, "exec: run production -p[redacted] [redacted]: not found");
+    }
 }

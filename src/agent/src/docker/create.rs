@@ -22,7 +22,7 @@ use crate::engine::labels;
 pub use crate::engine::{CPU_PERIOD, Site};
 pub use crate::hosts::hostname;
 use crate::options::DockerOptions;
-use crate::pods::env::{ConfigError, Environment};
+use crate::pods::env::{ConfigError, Environment, secret_variables};
 use crate::pods::expand::expand;
 pub use crate::pods::model::limit;
 use crate::pods::model::{Desired, SandboxRecord, spec_hash};
@@ -88,6 +88,10 @@ pub fn container(
         (labels::SANDBOX_ID, parts.sandbox.id.clone()),
     ] {
         labels.insert(key.to_owned(), value);
+    }
+    let secrets: Vec<String> = secret_variables(desired, container).into_iter().map(|(name, _)| name).collect();
+    if !secrets.is_empty() {
+        labels.insert(labels::SECRET_VARIABLES.to_owned(), secrets.join("="));
     }
     let joined = format!("container:{}", parts.sandbox.id);
     let pid_mode = match () {

@@ -73,7 +73,7 @@ pub(crate) async fn stop(engine: &Engine, exec: &str) -> std::io::Result<()> {
     terminate(&container, Pid::from_raw(pid)).await
 }
 
-/// As [`run`], after [`create`].
+/// As [`run`], after [`create`]. If Docker cannot start the command, its error is the output, so that is redacted too.
 pub(crate) async fn run_created(
     engine: &Engine,
     container: &str,
@@ -104,6 +104,9 @@ pub(crate) async fn run_created(
             },
         }
     };
+    if code != 0 {
+        return Ok((code, engine.redact(container, &output).await));
+    }
     Ok((code, String::from_utf8_lossy(&output).into_owned()))
 }
 

@@ -37,6 +37,8 @@ pub const START_TIME: &str = "barque.io/start-time";
 pub const SANDBOX_ID: &str = "barque.io/sandbox";
 /// `true` on a sandbox whose interface is made by the agent, not by Docker.
 pub const ATTACHED: &str = "barque.io/attached";
+/// The names of its variables from Secrets, joined by `=`, which no name contains.
+pub(crate) const SECRET_VARIABLES: &str = "barque.io/secret-variables";
 
 /// Name of the sandbox among a Pod's containers; no container may be called so.
 pub const SANDBOX: &str = "POD";

@@ -84,6 +84,16 @@ pub fn environment(desired: &Desired, container: &Container, runtime: &Runtime) 
     Ok(environment)
 }
 
+/// The names and values of the variables that `container` takes from Secrets. One that cannot be read has no value.
+pub(crate) fn secret_variables(desired: &Desired, container: &Container) -> Vec<(String, String)> {
+    let whole = container.env_from.iter().flatten().filter(|source| source.secret_ref.is_some());
+    let single = container.env.iter().flatten().filter_map(|variable| {
+        let source = variable.value_from.as_ref().filter(|source| source.secret_key_ref.is_some())?;
+        Some((variable.name.clone(), from_reference(desired, container, source, &Runtime::default()).ok()??))
+    });
+    whole.flat_map(|source| from_source(desired, source).unwrap_or_default()).chain(single).collect()
+}
+
 fn from_source(desired: &Desired, source: &EnvFromSource) -> Result<Vec<(String, String)>, ConfigError> {
     let prefix = source.prefix.as_deref().unwrap_or_default();
     let mut found = Vec::new();

@@ -19,6 +19,7 @@ pub(crate) mod node_volumes;
 pub mod ports;
 pub mod probes;
 pub mod qos;
+pub(crate) mod redact;
 pub mod registry;
 mod restart;
 pub(crate) mod resume;

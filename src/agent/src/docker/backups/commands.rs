@@ -188,24 +188,27 @@ pub(super) async fn output(
         return Err(TaskError::Refused(format!("the output of {COMMAND} cannot be read")));
     };
     let note = failure_note(command);
-    let start = (engine.clone(), id, output, Vec::new(), true);
-    let chunks = futures::stream::try_unfold(start, move |(engine, id, mut output, mut errors, is_empty)| async move {
-        let failed = |error: bollard::errors::Error| format!("{COMMAND} failed: {}", message(&error));
-        while let Some(chunk) = output.next().await {
-            match chunk.map_err(failed)? {
-                LogOutput::StdErr { message } => {
-                    errors.extend_from_slice(&message);
-                    errors.drain(..errors.len().saturating_sub(MESSAGE_BYTES));
+    let start = (engine.clone(), (container.to_owned(), id), output, Vec::new(), true);
+    let chunks = futures::stream::try_unfold(
+        start,
+        move |(engine, (container, id), mut output, mut errors, is_empty)| async move {
+            let failed = |error: bollard::errors::Error| format!("{COMMAND} failed: {}", message(&error));
+            while let Some(chunk) = output.next().await {
+                match chunk.map_err(failed)? {
+                    LogOutput::StdErr { message } => {
+                        errors.extend_from_slice(&message);
+                        errors.drain(..errors.len().saturating_sub(MESSAGE_BYTES));
+                    }
+                    chunk => return Ok(Some((chunk.into_bytes(), (engine, (container, id), output, errors, false)))),
                 }
-                chunk => return Ok(Some((chunk.into_bytes(), (engine, id, output, errors, false)))),
             }
-        }
-        match exec::exit_code(&engine, &id).await.map_err(failed)? {
-            0 if is_empty => Err(format!("{COMMAND} has printed nothing")),
-            0 => Ok(None),
-            code => Err(exited(COMMAND, code, &errors) + note),
-        }
-    });
+            match exec::exit_code(&engine, &id).await.map_err(failed)? {
+                0 if is_empty => Err(format!("{COMMAND} has printed nothing")),
+                0 => Ok(None),
+                code => Err(exited(COMMAND, code, engine.redact(&container, &errors).await.as_bytes()) + note),
+            }
+        },
+    );
     Ok(bounded(chunks.boxed(), max_bytes, Instant::now() + Duration::from_hours(COMMAND_HOURS)))
 }
 

@@ -50,9 +50,10 @@ pub(super) async fn run(
         env: Some(vec![format!("BARQUE_BACKUP_ID={id}"), format!("BARQUE_BACKUP_TIME={}", backup.time)]),
         ..CreateExecOptions::default()
     };
-    let exec = engine.docker.create_exec(&commands.container(engine, pod).await?, options).await?.id;
+    let container = commands.container(engine, pod).await?;
+    let exec = engine.docker.create_exec(&container, options).await?.id;
     commands::note_started(&exec, scratch).await?;
-    feed(engine, &exec, &restic, backup, input).await?;
+    feed(engine, &container, &exec, &restic, backup, input).await?;
     tracing::info!(volume = volume.name, backup = id, "loaded a dump");
     if commands::is_file_name(&job.restored_file) && !volume.path.is_empty() {
         let (path, file) = (place(node.data_dir(), &volume)?, job.restored_file.clone());
@@ -67,6 +68,7 @@ pub(super) async fn run(
 
 async fn feed(
     engine: &Engine,
+    container: &str,
     exec: &str,
     restic: &Restic,
     backup: &Backup,
@@ -101,7 +103,10 @@ async fn feed(
         }
         match exec::exit_code(engine, exec).await? {
             0 => Ok(()),
-            code => Err(TaskError::Refused(commands::exited(RESTORE_COMMAND, code, &printed))),
+            code => {
+                let printed = engine.redact(container, &printed).await;
+                Err(TaskError::Refused(commands::exited(RESTORE_COMMAND, code, printed.as_bytes())))
+            }
         }
     };
     tokio::select! {

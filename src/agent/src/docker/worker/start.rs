@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use barque_api::k8s_openapi::api::core::v1::{Container, VolumeMount};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::typed::to_value;
 
 use super::Worker;
 use crate::docker::create::{self, Parts};
@@ -14,7 +15,9 @@ use crate::docker::mounts::populate::populate;
 use crate::engine::namespaces::Mounts;
 use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
+use crate::pods::env::secret_variables;
 use crate::pods::model::*;
+use crate::pods::redact::redact;
 use crate::pods::{compose, named_user};
 use crate::services::variables;
 use crate::volumes::Source;
@@ -225,6 +228,10 @@ impl Worker {
     }
 
     fn start_failed(&mut self, desired: &Desired, path: &str, name: &str, reason: &str, problem: String) {
+        let secrets = desired.container(name).map(|(_, it)| secret_variables(desired, it)).unwrap_or_default();
+        // A Secret often holds a word such as `postgres`, which is also in the name of what is missing.
+        let public = to_value(desired.spec()).to_string();
+        let problem = redact(&problem, secrets.iter().map(|(_, value)| value.as_str()), &public);
         self.tell(desired, "Warning", "Failed", &format!("Error: {problem}"), path);
         let waiting = Waiting { reason: reason.to_owned(), message: problem };
         let failure = Failure::after(self.memory.starts.get(name), waiting, self.now(), CONFIG);
