@@ -313,7 +313,9 @@ async fn budgeted_moves(cluster: &Cluster, nodes: &[String]) {
     cordon(&client, &nodes[1..], true).await;
     let labels = json!({"app": "web"});
     let selector = json!({"matchLabels": labels});
-    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    // Without a probe, a move takes over a minute.
+    let container = json!({"name": "c", "image": "i", "readinessProbe": {"tcpSocket": {"port": 80}}});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
     let sets = format!("/apis/apps/v1/namespaces/{namespace}/replicasets");
     let set = json!({"metadata": {"name": "web"}, "spec": {"replicas": 3, "selector": selector, "template": template}});
     let _ = client.post(&sets, &set).await.unwrap().expect(201);

@@ -1,4 +1,30 @@
-//! How the extra Pod of a move is known. See `docs/rfd/0024-moving-pods.md`.
+//! The marks that a move leaves on its extra Pod and its workload. See `docs/rfd/0024-moving-pods.md`.
 
-/// Its label, with the UID of the Pod that it replaces.
+use crate::k8s_openapi::api::core::v1::Pod;
+
+/// The extra Pod's label, with the UID of the Pod that it replaces.
 pub const REPLACES: &str = "barque.dev/replaces";
+/// The extra Pod's annotation in an automatic move: [`SPREAD`] or [`STUCK`]. A move by command has none.
+pub const CAUSE: &str = "barque.dev/move-cause";
+/// The replicas are not spread.
+pub const SPREAD: &str = "spread";
+/// The old Pod cannot start.
+pub const STUCK: &str = "stuck";
+/// The extra Pod's annotation, with the time from which it must serve without a failure. It outlasts the move.
+pub const SERVING_SINCE: &str = "barque.dev/serving-since";
+/// The annotation of a ReplicaSet or ReplicationController whose working Pods stay, with the reason.
+pub const FAILED_MOVE: &str = "barque.dev/failed-move";
+
+/// Whether its readiness says more than that its containers have started.
+pub fn is_probed(pod: &Pod) -> bool {
+    pod.spec.iter().flat_map(|spec| &spec.containers).all(|it| it.readiness_probe.is_some())
+}
+
+/// If this extra Pod is not yet trusted with traffic, the UID of the Pod that serves in its place.
+pub fn stands_by_for(pod: &Pod) -> Option<&str> {
+    let old = pod.metadata.labels.as_ref()?.get(REPLACES)?;
+    let is_serving = pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(SERVING_SINCE));
+    // A load balancer's readiness gate opens only for a listed endpoint.
+    let is_gated = pod.spec.iter().any(|spec| spec.readiness_gates.as_ref().is_some_and(|all| !all.is_empty()));
+    (!is_serving && !is_gated && !is_probed(pod)).then_some(old.as_str())
+}

@@ -17,7 +17,7 @@ use barque_runtime::{
 };
 use serde_json::json;
 
-use crate::endpointslice::{LAST_CHANGE, Listed, Port, address, resolve_port, rest, trigger_time};
+use crate::endpointslice::{LAST_CHANGE, Listed, Port, address, resolve_port, rest, trigger_time, without_unproven};
 use crate::indexes::{Indexes, Typed, decode};
 use crate::selecting::pairs;
 use crate::{namespace, patch, pods};
@@ -90,7 +90,7 @@ impl Controller for EndpointsController {
             return Reconcile::done();
         }
         let selector = pairs(spec.selector.clone().unwrap_or_default());
-        let pods = self.indexes.pods_selected(context, &key.namespace, &selector);
+        let pods = without_unproven(self.indexes.pods_selected(context, &key.namespace, &selector));
         Reconcile { rest: rest(pods.len()), ..write(&service, existing, subsets(&service, &pods), &pods) }
     }
 }

@@ -56,14 +56,15 @@ fn fullness(state: &ClusterState, slot: Slot) -> i64 {
 /// Proposes moves, the most useful first. The state is left as it would be
 /// after them.
 pub fn rebalance(state: &mut ClusterState, limits: Limits) -> Vec<Move> {
-    rebalance_among(state, limits, |_| true)
+    rebalance_among(state, limits, |_| true, |_| true)
 }
 
-/// As [`rebalance`], for only some Pods.
+/// As [`rebalance`], for only some Pods and target nodes.
 pub(crate) fn rebalance_among(
     state: &mut ClusterState,
     limits: Limits,
     may_move: impl Fn(&PodInfo) -> bool,
+    is_open: impl Fn(&str) -> bool,
 ) -> Vec<Move> {
     let movable =
         |pod: &PodInfo| pod.replaceable && pod.ours && !pod.terminating && pod.group.is_none() && may_move(pod);
@@ -82,7 +83,8 @@ pub(crate) fn rebalance_among(
         state.set_pod(fresh.clone());
         let explanation = explain(state, &Arc::new(fresh));
         let here = explanation.nodes.iter().find(|verdict| *verdict.node == *from);
-        let best = explanation.nodes.first().filter(|best| !best.scores.is_empty() && *best.node != *from);
+        let best = explanation.nodes.iter().find(|it| *it.node == *from || is_open(&it.node));
+        let best = best.filter(|best| !best.scores.is_empty() && *best.node != *from);
         let reason = best.and_then(|best| better(here, best, limits.gain_percent));
         state.remove_pod(&pod.name);
         let (Some(best), Some(reason)) = (best, reason) else {

@@ -33,6 +33,8 @@ const NOT_COPIED: &[&str] = &[
     DESIRED_REPLICAS,
     MAX_REPLICAS,
     "deprecated.deployment.rollback.to",
+    // `kubectl rollout undo` copies it from a ReplicaSet to the Deployment.
+    barque_api::pod_move::FAILED_MOVE,
 ];
 /// Longest value of [`REVISION_HISTORY`].
 const MAX_HISTORY_CHARS: usize = 2_000;

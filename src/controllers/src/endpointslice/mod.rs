@@ -20,6 +20,7 @@ use barque_api::k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointSlice, ForNode, ForZone,
 };
 use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use barque_api::pod_move::stands_by_for;
 use barque_runtime::{
     Aftermath, Batch, Controller, Event, EventKind, EventNote, EventSource, EventType, ObjectName, OnFailure, Picture,
     Planned, Reconcile, ReconcileContext, Record,
@@ -147,6 +148,7 @@ impl Controller for EndpointSliceController {
         }
         let families = spec.ip_families.clone().unwrap_or_else(|| vec!["IPv4".to_owned()]);
         let pods = self.indexes.pods_selected(context, &key.namespace, &pairs(spec.selector.unwrap_or_default()));
+        let pods = without_unproven(pods);
         let mut groups = group_endpoints(context, &service, &families, &pods);
         let (mut events, mut ended) = (Vec::new(), Vec::new());
         if follows_processors(&service.record) {
@@ -226,6 +228,16 @@ fn listable<'a>(families: &[String], pods: &'a [Typed<Pod>]) -> Listed<'a> {
 fn is_loading(pod: &Pod) -> bool {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.any(|condition| condition.type_ == "Ready" && condition.reason.as_deref() == Some("LoadingDump"))
+}
+
+/// Leaves out the new Pod of a move while nothing shows that it works, and the old one serves.
+pub(crate) fn without_unproven(mut selected: Vec<Typed<Pod>>) -> Vec<Typed<Pod>> {
+    if selected.iter().any(|pod| stands_by_for(&pod.value).is_some()) {
+        let serving = selected.iter().filter(|pod| pods::is_ready(&pod.value) && pods::is_active(&pod.value));
+        let serving: BTreeSet<String> = serving.map(|pod| pod.record.uid().to_owned()).collect();
+        selected.retain(|pod| stands_by_for(&pod.value).is_none_or(|old| !serving.contains(old)));
+    }
+    selected
 }
 
 fn group_endpoints(

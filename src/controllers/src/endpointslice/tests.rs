@@ -45,6 +45,26 @@ fn a_service_without_pods_has_one_empty_slice() {
 }
 
 #[test]
+fn the_unproven_pod_of_a_move_gets_traffic_only_if_the_old_one_fails() {
+    use barque_api::pod_move::{REPLACES, SERVING_SINCE};
+    for (is_old_ready, annotations, expected) in [
+        (true, json!({}), false),
+        (false, json!({}), true),
+        (true, json!({SERVING_SINCE: "2026-01-01T00:00:00Z"}), true),
+    ] {
+        let mut cluster = cluster();
+        pod(&mut cluster, "old", "10.1.0.1", 8080, is_old_ready);
+        pod(&mut cluster, "new", "10.1.0.2", 8080, true);
+        let old = cluster.object("pods", "default", "old").unwrap();
+        let metadata = json!({"labels": {REPLACES: old.uid()}, "annotations": annotations});
+        cluster.patch("pods", "default", "new", json!({"metadata": metadata}));
+        cluster.settle();
+        let is_listed = slices(&cluster)[0].endpoints.iter().flatten().any(|it| it.addresses == ["10.1.0.2"]);
+        assert_eq!(is_listed, expected, "{metadata}");
+    }
+}
+
+#[test]
 fn ports_are_resolved_by_name_in_each_pod() {
     let mut cluster = cluster();
     pod(&mut cluster, "a", "10.1.0.1", 8080, true);

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::{Pod, Volume};
+use barque_api::pod_move::FAILED_MOVE;
 use barque_store::{Draft, Key, ObjectName, Op, Snapshot};
 use serde_json::Value;
 
+use super::nodes::healthy_nodes;
 use super::workload::{BUDGETS, Obstacle, Replica, Workload, check_opt_out, is_local};
 use crate::load::{LoadError, load};
 use crate::profile::Profiles;
@@ -72,14 +74,16 @@ impl Proposal {
             }
         }
         let name = |it: &Move| ObjectName::new(it.namespace.as_str(), it.pod.as_str());
+        let healthy = healthy_nodes(&snapshot);
+        let is_open = |node: &str| healthy.contains(node);
         let (mut state, mut proposal) = (load(objects, profiles)?, Self::default());
-        for proposed in rebalance_among(&mut state, limits, |pod| movable.contains_key(&pod.name)) {
+        for proposed in rebalance_among(&mut state, limits, |pod| movable.contains_key(&pod.name), is_open) {
             let (workload, pod) = &movable[&name(&proposed)];
             let surge = workload.map(|it| it.surge(pod, &proposed.to)).transpose();
             proposal.moves.push((proposed, surge));
         }
         let unlimited = Limits { moves: limits.looks, ..limits };
-        for proposed in rebalance_among(&mut state, unlimited, |pod| obstacles.contains_key(&pod.name)) {
+        for proposed in rebalance_among(&mut state, unlimited, |pod| obstacles.contains_key(&pod.name), is_open) {
             let obstacle = obstacles[&name(&proposed)];
             proposal.skipped.push((proposed, obstacle));
         }
@@ -103,7 +107,10 @@ fn check_eviction(snapshot: &Snapshot, replica: &Replica<'_>, strategy: Strategy
     };
     let set = replica.owner().and_then(|it| find(&it.kind, &it.name, &it.uid));
     let deployment = set.as_ref().and_then(|set| set.controller()).and_then(|it| find(&it.kind, &it.name, &it.uid));
-    check_opt_out(deployment.as_deref().or(set.as_deref()), &pod)?;
+    check_opt_out(snapshot, deployment.as_deref().or(set.as_deref()), &pod)?;
+    if replica.is("Ready") && set.as_ref().is_some_and(|set| set.annotation(FAILED_MOVE).is_some()) {
+        return Err(Obstacle::FailedMove);
+    }
     if set.is_some_and(|set| !set.text(&["spec", "template", "spec", "nodeName"]).is_empty()) {
         return Err(Obstacle::Pinned);
     }

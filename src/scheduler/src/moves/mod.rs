@@ -1,13 +1,15 @@
 //! Moves replicas: off a node where they cannot start, and back to zones and nodes that have recovered.
 //!
 //! A move is one *surge Pod*. It is made from the ReplicaSet's template, and names the Pod that it replaces and
-//! the node that it must run on. The ReplicaSet does not count it until the old Pod is gone. Nothing else is
-//! stored, so any leader can complete or undo a move. See `docs/rfd/0024-moving-pods.md`.
+//! the node that it must run on. The ReplicaSet does not count it until the old Pod is gone. Its progress is on
+//! that Pod and its failure on the ReplicaSet, so any leader can continue. See `docs/rfd/0024-moving-pods.md`.
 
 mod manual;
 mod mover;
 mod nodes;
+mod opt_out;
 mod planner;
+mod proof;
 mod step;
 mod stuck;
 mod targets;

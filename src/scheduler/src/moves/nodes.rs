@@ -1,6 +1,6 @@
 //! What this leader has seen of the nodes: which are steady, and which deserve to be ranked last.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +8,7 @@ use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::{Node, Taint};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::machine::UNFIT;
-use barque_runtime::fencing::is_ready;
+use barque_api::node_health::{Verdict, is_widespread};
 use barque_runtime::{Record, Snapshot, Write, WriteKind};
 use serde_json::json;
 use tokio::time::Instant;
@@ -17,7 +16,7 @@ use tokio::time::Instant;
 use super::step::write;
 use crate::node::{UNRELIABLE, ZONE};
 
-/// A node gets running Pods only after it has been ready and schedulable for so long.
+/// A node gets running Pods only after it has been healthy and schedulable for so long.
 pub const STEADY: Duration = Duration::from_mins(1);
 /// How long a failure counts, and how long a penalty lasts.
 const WINDOW: Duration = Duration::from_mins(10);
@@ -31,9 +30,11 @@ pub fn penalty(node: &Node) -> Option<&Taint> {
     node.spec.as_ref()?.taints.as_ref()?.iter().find(|it| is_penalty(it))
 }
 
-fn runs_pods(record: &Record, node: &Node) -> bool {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    is_ready(record) && !conditions.any(|it| it.type_ == UNFIT && it.status == "True")
+/// The nodes that a move may go to.
+pub fn healthy_nodes(snapshot: &Snapshot) -> HashSet<&str> {
+    let nodes = snapshot.list("nodes", None);
+    let healthy = nodes.filter(|it| it.typed::<Node>().is_ok_and(|node| Verdict::of(&node).is_healthy()));
+    healthy.map(|it| &*it.key().object.name).collect()
 }
 
 fn is_penalty(taint: &Taint) -> bool {
@@ -44,6 +45,7 @@ fn is_penalty(taint: &Taint) -> bool {
 struct History {
     zone: String,
     is_ready: bool,
+    is_healthy: bool,
     usable_since: Option<Instant>,
     is_steady: bool,
     /// When it stopped being ready, the latest first.
@@ -71,6 +73,10 @@ impl Nodes {
         self.all.get(node).is_some_and(|it| it.is_ready)
     }
 
+    pub fn is_healthy(&self, node: &str) -> bool {
+        self.all.get(node).is_some_and(|it| it.is_healthy)
+    }
+
     pub fn is_steady(&self, node: &str) -> bool {
         self.all.get(node).is_some_and(|it| it.is_steady)
     }
@@ -89,13 +95,16 @@ impl Nodes {
         let nodes: Vec<_> =
             snapshot.list("nodes", None).filter_map(|it| Some((it, it.typed::<Node>().ok()?))).collect();
         // What hits most nodes at once is not their fault.
-        let is_outage = nodes.iter().filter(|(record, node)| !runs_pods(record, node)).count() * 2 > nodes.len();
+        let failing = nodes.iter().filter(|(_, node)| !Verdict::of(node).runs_pods()).count();
+        let is_outage = is_widespread(failing, nodes.len());
         let mut penalized = nodes.iter().filter(|(_, node)| penalty(node).is_some()).count();
         let (mut before, mut writes) = (std::mem::take(self).all, Vec::new());
         for (record, node) in &nodes {
             let (name, taint) = (&record.key().object.name, penalty(node));
             let mut history = before.remove(name).unwrap_or_default();
-            let was_ready = std::mem::replace(&mut history.is_ready, runs_pods(record, node));
+            let verdict = Verdict::of(node);
+            history.is_healthy = verdict.is_healthy();
+            let was_ready = std::mem::replace(&mut history.is_ready, verdict.runs_pods());
             if was_ready && !history.is_ready && !is_outage {
                 history.losses.insert(0, at);
                 history.losses.truncate(FLAPS);
@@ -116,8 +125,8 @@ impl Nodes {
                 writes.push(set_penalty(record, node, history.due));
             }
             let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
-            history.usable_since = history.usable_since.or(Some(at)).filter(|_| history.is_ready && !is_cordoned);
-            history.is_steady = taint.is_none() && history.usable_since.is_some_and(|since| at - since >= STEADY);
+            history.usable_since = history.usable_since.or(Some(at)).filter(|_| history.is_healthy && !is_cordoned);
+            history.is_steady = history.usable_since.is_some_and(|since| at - since >= STEADY);
             let zone = node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE));
             zone.map_or("", String::as_str).clone_into(&mut history.zone);
             if history.is_steady {

@@ -1,15 +1,18 @@
-//! Decides which moves begin and end, and remembers for one term which have failed. No I/O.
+//! Decides which moves begin and end, and keeps their back-offs for one term. No I/O.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::pod_move::{CAUSE, SPREAD, STUCK};
 use barque_model::backoff::Backoff;
 use barque_runtime::{EventNote, EventType, Snapshot, Write, WriteKind};
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::nodes::{Nodes, STEADY};
+use super::nodes::{Nodes, STEADY, healthy_nodes};
+use super::proof;
 use super::step::{self, Step};
 use super::stuck::{Stage, is_starting, stuck};
 use super::targets::{self, Spread};
@@ -41,6 +44,12 @@ pub struct Action {
     pub note: Option<EventNote>,
 }
 
+impl From<Write> for Action {
+    fn from(write: Write) -> Self {
+        Self { writes: vec![write], note: None }
+    }
+}
+
 /// What is remembered of a workload.
 struct Attempts {
     /// The moves begun since one succeeded.
@@ -67,19 +76,23 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Completes or undoes the moves under way, whoever began them.
+    /// Completes or undoes the moves under way, whoever began them, and checks those that are complete.
     pub fn advance(&mut self, snapshot: &Snapshot, at: Instant, now: Timestamp) -> Vec<Action> {
-        let surges: Vec<_> = Replica::all(snapshot).filter(|pod| pod.replaces().is_some()).collect();
+        let (surges, failed): (Vec<_>, Vec<_>) = Replica::all(snapshot)
+            .filter(|pod| pod.replaces().is_some() || proof::has_failed_late(snapshot, pod, now))
+            .partition(|pod| pod.replaces().is_some());
         self.is_waiting = !surges.is_empty();
         self.moving.clear();
-        if surges.is_empty() {
+        if surges.is_empty() && failed.is_empty() {
             return Vec::new();
         }
-        let owners: HashSet<&str> = surges.iter().filter_map(|pod| Some(pod.owner()?.uid.as_str())).collect();
+        let owners: HashSet<&str> =
+            surges.iter().chain(&failed).filter_map(|pod| Some(pod.owner()?.uid.as_str())).collect();
         let workloads = Workload::all(snapshot, |uid| owners.contains(uid));
         let (mut actions, mut changed) = (Vec::new(), HashSet::new());
         let mut steps: HashMap<&str, usize> = HashMap::new();
-        for new in &surges {
+        let healthy = healthy_nodes(snapshot);
+        for new in surges.iter().chain(&failed) {
             let taken = steps.entry(&new.record.key().object.namespace).or_default();
             *taken += 1;
             if *taken > MAX_STEPS_PER_NAMESPACE {
@@ -88,10 +101,18 @@ impl Planner {
             let workload = new.owner().and_then(|owner| workloads.get(owner.uid.as_str()));
             // Anybody can name an owner in another namespace.
             match workload.filter(|it| it.namespace() == &*new.record.key().object.namespace) {
-                None => actions.push(Action { writes: vec![step::keep(new)], note: None }),
+                None if new.replaces().is_none() => {}
+                None => actions.push(Action::from(step::keep(new))),
+                Some(workload) if new.replaces().is_none() => actions.push(late_failure(workload, new)),
                 Some(workload) if changed.contains(workload.set.uid()) || workload.has_label_of_move() => {}
                 Some(workload) => {
-                    if let Some(action) = self.step(workload, new, at, now) {
+                    let node = step::target(new);
+                    let next = step::next(workload, new, healthy.contains(node.as_str()), now);
+                    if let Step::Fail(why) = &next {
+                        // An action of its own, so that a refusal does not keep the failed Pod.
+                        actions.push(Action::from(step::record_failure(workload, format!("on {node}, {why}"))));
+                    }
+                    if let Some(action) = self.step(workload, new, next, at, now) {
                         changed.insert(workload.set.uid());
                         actions.push(action);
                     }
@@ -101,29 +122,34 @@ impl Planner {
         actions
     }
 
-    fn step(&mut self, workload: &Workload<'_>, new: &Replica<'_>, at: Instant, now: Timestamp) -> Option<Action> {
+    fn step(
+        &mut self,
+        workload: &Workload<'_>,
+        new: &Replica<'_>,
+        next: Step,
+        at: Instant,
+        now: Timestamp,
+    ) -> Option<Action> {
         let (attempts, node) = (attempts_of(&mut self.attempts, workload, at), step::target(new));
-        match step::next(workload, new, now) {
-            Step::Wait => {
+        match next {
+            Step::Wait | Step::Serve => {
                 *self.moving.entry(workload.namespace().to_owned()).or_default() += 1;
-                None
+                (next == Step::Serve).then(|| Action::from(step::set_serving_since(new, Some(now))))
             }
             Step::Keep => {
                 attempts.stuck_on = None;
-                Some(Action { writes: vec![step::keep(new)], note: None })
+                Some(Action::from(step::keep(new)))
             }
             Step::Complete(writes) => {
                 (attempts.count, attempts.next) = (0, at);
-                let has_recovered =
-                    workload.pods.iter().any(|it| Some(it.record.uid()) == new.replaces() && it.is("Ready"));
-                if let Some(from) = attempts.stuck_on.take().filter(|_| !has_recovered) {
+                if let Some(from) = attempts.stuck_on.take() {
                     self.nodes.note_failed_start(&from, tenant(workload), at, now);
                     attempts.avoided.insert(from, at + AVOID.initial);
                 }
                 let message = format!("Pod {} has taken over on {node}", new.name());
                 Some(Action { writes, note: Some(workload.note(EventType::Normal, "Moved", message)) })
             }
-            Step::Undo(why) => {
+            Step::Undo(why) | Step::Fail(why) => {
                 let note = workload.note(EventType::Warning, "FailedMove", format!("Undid a move to {node}: {why}"));
                 let doublings = attempts.count.saturating_sub(1);
                 (attempts.next, attempts.stuck_on) = (at + RETRY.delay(doublings), None);
@@ -177,7 +203,7 @@ impl Planner {
             let mut failing = stuck.get(workload.set.uid()).cloned().unwrap_or_default();
             failing.retain(|(pod, _)| &*pod.record.key().object.namespace == workload.namespace());
             let mut sources: Vec<_> = failing.iter().map(|(pod, why)| (pod.clone(), Some(*why))).collect();
-            if spreads && workload.is_ready() {
+            if spreads && workload.pods.iter().all(|pod| proof::is_stable(pod, now)) {
                 let settled = spread.crowded(&workload.pods).into_iter().filter(|pod| pod.is_older(STEADY, now));
                 sources.extend(settled.map(|pod| (pod, None)));
             }
@@ -205,7 +231,7 @@ impl Planner {
                 let state = state.get_or_insert_with(|| ClusterState::of(snapshot, profiles));
                 let closed: HashSet<&str> = failing.iter().map(|(pod, _)| pod.node()).collect();
                 let is_open = |node: &str| {
-                    self.nodes.is_ready(node) && !closed.contains(node) && !attempts.avoided.contains_key(node)
+                    self.nodes.is_healthy(node) && !closed.contains(node) && !attempts.avoided.contains_key(node)
                 };
                 // Only this node may have lost its way to the registry. One try shows that.
                 let may_guess =
@@ -256,11 +282,23 @@ fn attempts_of<'a>(all: &'a mut HashMap<String, Attempts>, workload: &Workload<'
 }
 
 fn creation(workload: &Workload<'_>, old: &Replica<'_>, node: &str, why: Option<Stage>) -> Result<Action, Obstacle> {
-    let kind = WriteKind::Create(workload.surge(old, node)?);
+    let (mut pod, cause) = (workload.surge(old, node)?, if why.is_some() { STUCK } else { SPREAD });
+    pod.set(&["metadata", "annotations", CAUSE], json!(cause));
+    let kind = WriteKind::Create(pod);
     let write = Write { resource: "pods", namespace: workload.namespace().to_owned(), name: String::new(), kind };
     let why = why.map_or_else(|| "the replicas are not spread".to_owned(), |why| why.to_string());
     let message = format!("Moving Pod {} from {} to {node}: {why}", old.name(), old.node());
     Ok(Action { writes: vec![write], note: Some(workload.note(EventType::Normal, "Moving", message)) })
+}
+
+/// The Pod loses its mark, so that its failure counts once.
+fn late_failure(workload: &Workload<'_>, pod: &Replica<'_>) -> Action {
+    let reason = format!("Pod {} failed after its move to {}", pod.name(), pod.node());
+    let note = workload.note(EventType::Warning, "FailedMove", format!("{reason}; the other Pods stay"));
+    Action {
+        writes: vec![step::record_failure(workload, reason), step::set_serving_since(pod, None)],
+        note: Some(note),
+    }
 }
 
 /// A namespace, or in the administrators' namespaces a workload with all its revisions.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::pod_move::{CAUSE, FAILED_MOVE};
 use barque_api::world::format_time;
 use barque_runtime::WriteKind;
 use serde_json::{Value, json};
@@ -35,6 +36,17 @@ fn waiting(reason: &str) -> Value {
     let container = json!({"name": "main", "image": "i", "imageID": "", "ready": false, "restartCount": 0,
         "state": {"waiting": {"reason": reason}}});
     json!({"status": {"phase": "Pending", "conditions": [], "containerStatuses": [container]}})
+}
+
+/// Ready again after one crash.
+fn restarted(at: Timestamp) -> Value {
+    let container = json!({"name": "main", "image": "i", "imageID": "", "ready": true, "restartCount": 1,
+        "state": {"running": {"startedAt": format_time(at)}}});
+    json!({"status": {"containerStatuses": [container]}})
+}
+
+fn annotated(key: &str, value: &str) -> Value {
+    json!({"metadata": {"annotations": {key: value}}})
 }
 
 fn owned_by(kind: &str, name: &str) -> Value {
@@ -75,8 +87,21 @@ impl Scene {
         Self::new(&["a1", "b1"], &["a1", "a1"])
     }
 
+    /// The first of two moves has begun, and its Pod is ready.
+    fn moving() -> Self {
+        let mut scene = Self::new(&["a1", "b1"], &["a1"; 4]);
+        assert_eq!(scene.after(60), "create on b1");
+        scene.set("new", ready("True"));
+        scene
+    }
+
+    /// A null removes a label or an annotation.
     fn set(&mut self, name: &str, more: Value) {
-        merge(self.objects.iter_mut().find(|it| it["metadata"]["name"] == name).unwrap(), more);
+        let object = self.objects.iter_mut().find(|it| it["metadata"]["name"] == name).unwrap();
+        merge(object, more);
+        for map in object["metadata"].as_object_mut().unwrap().values_mut().filter_map(Value::as_object_mut) {
+            map.retain(|_, value| !value.is_null());
+        }
     }
 
     /// Makes a pass so many seconds later, and applies and lists its writes.
@@ -106,8 +131,8 @@ impl Scene {
                 self.objects.retain(|it| it["metadata"]["name"] != name);
                 format!("delete {name}")
             }
-            WriteKind::Patch(_) if name == "new" => {
-                self.set(name, json!({"metadata": {"labels": null, "annotations": null}}));
+            WriteKind::Patch(patch) if patch["metadata"]["labels"].is_object() => {
+                self.set(name, patch);
                 "keep new".to_owned()
             }
             WriteKind::Patch(patch) | WriteKind::PatchStatus(patch) => {
@@ -130,7 +155,8 @@ fn spread_returns_new_pod_first_within_the_budget_and_across_a_leader_change() {
     assert_eq!(scene.after(1), "create on b1");
     scene.planner = Planner::default();
     scene.set("new", ready("True"));
-    assert_eq!(scene.after(5), "");
+    assert_eq!(scene.after(60), "patch new");
+    assert_eq!(scene.after(10), "");
     scene.set("budget", json!({"status": {"disruptionsAllowed": 1}}));
     assert_eq!(scene.after(1), "patch budget, delete p0, keep new");
     assert_eq!(scene.after(3_600), "");
@@ -146,7 +172,6 @@ fn only_a_strict_improvement_is_a_move() {
 
 #[test]
 fn some_pods_stay() {
-    let annotated = |key: &str, value: &str| json!({"metadata": {"annotations": {key: value}}});
     let near =
         json!({"weight": 1, "preference": {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["a"]}]}});
     let affinity = json!({"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [near]}});
@@ -162,6 +187,14 @@ fn some_pods_stay() {
         ("web", json!({"spec": {"strategy": {"rollingUpdate": {"maxSurge": 0}}}})),
         ("web", json!({"status": {"updatedReplicas": 1}})),
         ("p1", ready("False")),
+        ("p0 p1", annotated("cluster-autoscaler.kubernetes.io/safe-to-evict", "false")),
+        ("p0 p1", annotated("cluster-autoscaler.kubernetes.io/safe-to-evict", "on-completion")),
+        ("p0 p1", annotated("descheduler.alpha.kubernetes.io/prefer-no-eviction", "")),
+        ("p0 p1", annotated("karpenter.sh/do-not-disrupt", "30m")),
+        ("p0 p1", annotated("karpenter.sh/do-not-evict", "true")),
+        ("web", annotated("karpenter.sh/do-not-disrupt", "true")),
+        ("a1", annotated("karpenter.sh/do-not-disrupt", "true")),
+        ("a1", annotated("cluster-autoscaler.kubernetes.io/scale-down-disabled", "true")),
     ] {
         let mut scene = Scene::bunched();
         for name in names.split(' ') {
@@ -172,10 +205,109 @@ fn some_pods_stay() {
 }
 
 #[test]
-fn a_failed_move_is_undone_and_backs_off_and_a_needed_pod_is_kept() {
+fn other_values_and_an_override_are_no_opt_out() {
+    for annotations in [
+        json!({"cluster-autoscaler.kubernetes.io/safe-to-evict": "true", "karpenter.sh/do-not-disrupt": "false"}),
+        json!({"cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "barque.dev/rebalance": "true"}),
+    ] {
+        let mut scene = Scene::bunched();
+        for name in ["p0", "p1"] {
+            scene.set(name, json!({"metadata": {"annotations": annotations}}));
+        }
+        assert_eq!(scene.after(60), "create on b1", "{annotations}");
+    }
+}
+
+#[test]
+fn only_a_probed_pod_that_is_moved_by_command_takes_less_than_a_minute() {
+    let probe = json!({"tcpSocket": {"port": 80}});
+    for (probe, cause, serves, completes) in [
+        (None, Some("spread"), 60, 70),
+        (None, None, 60, 70),
+        (Some(&probe), Some("spread"), 1, 60),
+        (Some(&probe), None, 1, 11),
+    ] {
+        let mut scene = Scene::moving();
+        let container = json!({"name": "main", "image": "i", "readinessProbe": probe});
+        scene.set("new", json!({"metadata": {"annotations": {CAUSE: cause}}, "spec": {"containers": [container]}}));
+        for second in 1..completes {
+            assert_eq!(scene.after(1), if second == serves { "patch new" } else { "" }, "{second}");
+        }
+        assert_eq!(scene.after(1), "delete p0, keep new");
+    }
+}
+
+#[test]
+fn after_one_bad_move_working_pods_stay_under_any_leader() {
+    let (undone, late) = ("patch set, delete new", "patch set, patch new");
+    let crash = restarted(Timestamp::UNIX_EPOCH);
+    for (steps, failure, seconds, expected) in [
+        (0, crash.clone(), 20, undone),
+        (0, waiting("ErrImagePull"), 20, undone),
+        (0, ready("False"), 610, undone),
+        (1, ready("False"), 1, undone),
+        (2, ready("False"), 300, late),
+        (2, crash, 300, late),
+    ] {
+        let mut scene = Scene::moving();
+        for writes in ["patch new", "delete p0, keep new"].into_iter().take(steps) {
+            assert_eq!(scene.after(60), writes);
+        }
+        scene.planner = Planner::default();
+        scene.set("new", failure);
+        assert_eq!(scene.after(seconds), expected);
+        if expected == late {
+            scene.set("new", ready("True"));
+        }
+        scene.planner = Planner::default();
+        assert_eq!([scene.after(1), scene.after(86_400)], ["", ""]);
+        scene.set("set", json!({"metadata": {"annotations": {FAILED_MOVE: null}}}));
+        assert_eq!(scene.after(10), "create on b1");
+    }
+}
+
+#[test]
+fn a_crashing_replica_stops_moves_until_it_has_recovered() {
+    let mut scene = Scene::moving();
+    scene.set("p3", restarted(scene.now));
+    assert_eq!(scene.after(1), "delete new");
+    assert_eq!(scene.after(598), "");
+    assert_eq!(scene.after(1), "create on b1");
+}
+
+#[test]
+fn an_unhealthy_node_gets_no_pod_even_at_the_last_moment() {
+    let mut scene = Scene::moving();
+    assert_eq!(scene.after(60), "patch new");
+    let network = json!({"type": "NetworkUnavailable", "status": "False", "reason": "PeersUnreachable"});
+    scene.set("b1", json!({"status": {"conditions": [{"type": "Ready", "status": "True"}, network]}}));
+    assert_eq!(scene.after(10), "delete new");
+    assert_eq!(scene.after(3_600), "");
+    scene.set("a1", json!({"spec": {"unschedulable": true}}));
+    assert!(propose(scene.objects.clone(), Arc::default(), Limits::default()).unwrap().is_empty());
+    scene.set("b1", json!({"status": {"images": [{"names": ["i:latest"]}]}}));
+    scene.set("p0", waiting("ImagePullBackOff"));
+    assert_eq!(scene.after(60), "");
+}
+
+#[test]
+fn a_stuck_pod_moves_despite_a_bad_move_but_stays_if_it_starts() {
+    let mut scene = Scene::new(&["a1", "b1"], &["a1"]);
+    scene.set("set", annotated(FAILED_MOVE, "the new Pod failed"));
+    scene.set("p0", waiting("ImagePullBackOff"));
+    assert_eq!(scene.after(60), "create on b1");
+    scene.set("set", json!({"metadata": {"annotations": {FAILED_MOVE: null}}}));
+    scene.set("p0", ready("True"));
+    scene.set("new", ready("True"));
+    assert_eq!(scene.after(5), "delete new");
+}
+
+#[test]
+fn an_unscheduled_move_is_undone_and_backs_off_and_a_needed_pod_is_kept() {
     let mut scene = Scene::bunched();
     assert_eq!(scene.after(60), "create on b1");
-    assert_eq!(scene.after(600), "");
+    scene.set("new", json!({"spec": {"nodeName": ""}}));
+    assert_eq!(scene.after(10), "");
     assert_eq!(scene.after(10), "delete new");
     assert_eq!(scene.after(290), "");
     assert_eq!(scene.after(10), "create on b1");
@@ -309,6 +441,8 @@ fn a_pod_that_scores_higher_elsewhere_moves_or_has_a_reason() {
         ("web", json!({"spec": {"strategy": {"type": "Recreate"}}}), [Some(NoSurge), None, None]),
         ("web", json!({"metadata": {"annotations": {"barque.dev/rebalance": "false"}}}), [Some(OptedOut); 3]),
         ("set", json!({"spec": {"template": {"spec": {"nodeName": "a1"}}}}), [Some(Pinned); 3]),
+        ("set", annotated(FAILED_MOVE, "the new Pod failed"), [Some(Obstacle::FailedMove); 3]),
+        ("a1", annotated("karpenter.sh/do-not-disrupt", "true"), [Some(Obstacle::NodeOptedOut); 3]),
     ] {
         let mut scene = Scene::new(&["a1", "b1"], &["a1"]);
         scene.set("a1", json!({"spec": {"unschedulable": true}}));

@@ -8,11 +8,13 @@ use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition, Volume};
 use barque_api::k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::pod_move::FAILED_MOVE;
 pub use barque_api::pod_move::REPLACES;
 use barque_api::{Object, clock};
 use barque_runtime::{EventNote, EventType, Outline, Record, Snapshot, twins};
 use serde_json::{Value, json};
 
+use super::opt_out::{keeps_node, keeps_pod};
 use crate::budget::Budget;
 use crate::pod::{MOVE_TO, PodInfo};
 
@@ -51,6 +53,12 @@ pub enum Obstacle {
     /// Its replacement would bypass the scheduler.
     #[error("the workload's template sets nodeName")]
     Pinned,
+    /// An annotation of its node says so.
+    #[error("the Pod's node has opted out")]
+    NodeOptedOut,
+    /// The new Pod of an earlier move did not work.
+    #[error("an earlier move of the workload failed")]
+    FailedMove,
 }
 
 /// A stored Pod.
@@ -82,6 +90,11 @@ impl<'a> Replica<'a> {
 
     pub fn replaces(&self) -> Option<&str> {
         self.outline.metadata.labels.as_ref()?.get(REPLACES).map(String::as_str)
+    }
+
+    /// Empty if it is unset.
+    pub fn annotation(&self, key: &str) -> String {
+        self.record.text(&["metadata", "annotations", key])
     }
 
     pub fn has_ended(&self) -> bool {
@@ -134,7 +147,7 @@ impl<'a> Replica<'a> {
 /// A ReplicaSet or ReplicationController with its active Pods.
 pub struct Workload<'a> {
     pub snapshot: &'a Snapshot,
-    resource: &'static str,
+    pub resource: &'static str,
     pub set: &'a Record,
     pub pods: Vec<Replica<'a>>,
 }
@@ -214,7 +227,8 @@ impl<'a> Workload<'a> {
             return Ok(());
         }
         // A ReplicaSet keeps the annotations that its Deployment has lost.
-        check_opt_out(Some(deployment.as_deref().unwrap_or(&set)), &pod)?;
+        check_opt_out(self.snapshot, Some(deployment.as_deref().unwrap_or(&set)), &pod)?;
+        refuse(set.annotation(FAILED_MOVE).is_some(), Obstacle::FailedMove)?;
         refuse(deployment.as_deref().is_some_and(is_changing), Obstacle::Changing)
     }
 
@@ -248,11 +262,20 @@ impl<'a> Workload<'a> {
     }
 }
 
-/// Fails unless the annotations of a Pod and its workload let it move.
-pub fn check_opt_out(workload: Option<&Object>, pod: &Pod) -> Result<(), Obstacle> {
+/// Fails unless the annotations of a Pod, its workload and its node let it move. On the first two, Barque's own
+/// annotation overrides those of other projects.
+pub fn check_opt_out(snapshot: &Snapshot, workload: Option<&Object>, pod: &Pod) -> Result<(), Obstacle> {
+    let node = pod.spec.as_ref().and_then(|spec| snapshot.find("nodes", "", spec.node_name.as_deref()?));
+    if node.is_some_and(|node| keeps_node(|key| node.text(&["metadata", "annotations", key]))) {
+        return Err(Obstacle::NodeOptedOut);
+    }
+    let annotations = pod.metadata.annotations.as_ref();
+    let is_kept =
+        keeps_pod(|key| annotations?.get(key).map(String::as_str)) || keeps_pod(|key| workload?.annotation(key));
     let of_workload = workload.and_then(|it| it.annotation(REBALANCE));
-    let of_pod = pod.metadata.annotations.as_ref().and_then(|all| all.get(REBALANCE)).map(String::as_str);
+    let of_pod = annotations.and_then(|all| all.get(REBALANCE)).map(String::as_str);
     match of_workload.into_iter().chain(of_pod).find(|value| *value != "true") {
+        None if is_kept && of_workload.or(of_pod).is_none() => Err(Obstacle::OptedOut),
         None => Ok(()),
         Some("false") => Err(Obstacle::OptedOut),
         Some(_) => Err(Obstacle::InvalidAnnotation),

@@ -90,6 +90,8 @@ pub fn skipped(obstacle: Obstacle) -> String {
     let remedy = match obstacle {
         Obstacle::LocalData => "use --evict --lose-local-data",
         Obstacle::OptedOut | Obstacle::InvalidAnnotation => "set the annotation barque.dev/rebalance to \"true\"",
+        Obstacle::NodeOptedOut => "remove its annotation scale-down-disabled or do-not-disrupt",
+        Obstacle::FailedMove => "fix the cause, then remove the ReplicaSet's annotation barque.dev/failed-move",
         Obstacle::Pinned => "remove that field",
         Obstacle::Changing | Obstacle::NotReady => "try again later, or use --evict",
         _ => "use --evict",
