@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Taint};
+use barque_api::node_health::{self, Verdict};
 
 use crate::pod::{HostPort, PodInfo};
 use crate::resources::{Resources, milli};
@@ -16,7 +17,7 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Taint of a node on which `spec.unschedulable` is set.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The `PreferNoSchedule` taint of a node that is ranked last.
-pub(crate) const UNRELIABLE: &str = "barque.dev/unreliable";
+pub(crate) const UNRELIABLE: &str = node_health::UNRELIABLE;
 /// Prefix of a Docker node's `containerRuntimeVersion`.
 const DOCKER: &str = "docker://";
 /// A feature that Docker nodes report in `status.runtimeHandlers`.
@@ -31,7 +32,8 @@ pub struct NodeInfo {
     pub labels: Labels,
     /// `spec.taints` that keep Pods away (`NoSchedule`, `NoExecute`).
     pub taints: Vec<TaintInfo>,
-    /// `spec.taints` with `PreferNoSchedule`.
+    /// `spec.taints` with `PreferNoSchedule`. A node that is a [last resort](Verdict::is_last_resort) counts as
+    /// tainted unreliable.
     pub soft_taints: Vec<TaintInfo>,
     /// `spec.unschedulable`.
     pub unschedulable: bool,
@@ -100,11 +102,17 @@ impl NodeInfo {
                 features.push(RECURSIVE_READ_ONLY.to_owned());
             }
         }
+        let mut soft_taints: Vec<_> =
+            taints.iter().filter(|t| t.effect == "PreferNoSchedule").map(TaintInfo::from).collect();
+        if Verdict::of(node).is_last_resort() && soft_taints.iter().all(|taint| taint.key != UNRELIABLE) {
+            let effect = "PreferNoSchedule".to_owned();
+            soft_taints.push(TaintInfo { key: UNRELIABLE.to_owned(), value: String::new(), effect });
+        }
         Self {
             name: Arc::from(node.metadata.name.as_deref().unwrap_or_default()),
             labels: node.metadata.labels.clone().unwrap_or_default(),
             taints: taints.iter().filter(hard).map(TaintInfo::from).collect(),
-            soft_taints: taints.iter().filter(|t| t.effect == "PreferNoSchedule").map(TaintInfo::from).collect(),
+            soft_taints,
             unschedulable: spec.and_then(|s| s.unschedulable).unwrap_or(false),
             allocatable: resources,
             max_pods: u32::try_from(max_pods).unwrap_or(0),

@@ -215,6 +215,16 @@ fn soft_taints_are_avoided_while_there_is_room() {
     assert_eq!(nodes_of(&plan), ["a", "b", "b", "b", "b"]);
 }
 
+#[test]
+fn a_node_with_a_fault_gets_only_the_pods_that_fit_nowhere_else() {
+    let faulty = || json!({"status": {"conditions": [{"type": "DNSUnavailable", "status": "True"}]}});
+    for (other, expected) in [(json!({}), ["a", "a", "b", "b", "b", "b"]), (faulty(), ["a", "a", "a", "b", "b", "b"])] {
+        let state = cluster([node("a", faulty()), node("b", other)], []);
+        let plan = run(&state, (0..6).map(|i| pod(&format!("p{i}"), requests(1000, 2000))));
+        assert_eq!(nodes_of(&plan), expected);
+    }
+}
+
 fn spread(key: &str, when: &str, max_skew: i32) -> Value {
     json!({"topologySpreadConstraints": [{
         "topologyKey": key, "whenUnsatisfiable": when, "maxSkew": max_skew,

@@ -11,12 +11,13 @@ use barque_admin::routes::GetNetwork;
 use barque_api::StatusError;
 use barque_api::json::member;
 use barque_api::networks::Network;
+use barque_api::node_health::FaultKind as NodeFault;
 use barque_api::selector::LabelSelector;
 use barque_api::validation::Fields as _;
 use barque_apiserver::User;
 use barque_config::PodNetworksConfig;
 use barque_network::addresses::DIAL_OUT;
-use barque_network::records::{CONDITION, ENCRYPTED, ENCRYPTION, HOST_PROBLEM, SWITCHING};
+use barque_network::records::{CONDITION, ENCRYPTED, ENCRYPTION, SWITCHING};
 use barque_store::{Record, Snapshot, Store as _};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -109,13 +110,17 @@ impl Node {
         }
     }
 
-    fn fault(&self, name: &str) -> Option<Fault> {
+    fn network_fault(&self) -> Option<NodeFault> {
+        NodeFault::of_network(self.condition.text("status"), self.condition.text("reason"))
+    }
+
+    fn fault(&self, name: &str, all_are_partitioned: bool) -> Option<Fault> {
         let (reason, message) = (self.condition.text("reason"), self.condition.text("message"));
-        let effect = match (self.condition.text("status"), reason) {
-            ("True", _) => "has no working network and gets no Pods",
-            ("False", "PeersUnreachable") => "cannot reach all other nodes",
-            ("False", HOST_PROBLEM) => "has a problem with its machine's network",
-            _ => return None,
+        let effect = match self.network_fault()? {
+            NodeFault::Partitioned if all_are_partitioned => "has no working network",
+            NodeFault::PeersUnreachable => "cannot reach all other nodes",
+            NodeFault::HostNetwork => "has a problem with its machine's network",
+            _ => "has no working network and gets no Pods",
         };
         // Nodes write this text, and it ends up on a terminal.
         let line = format!("node {name} {effect} ({reason}): {message}; {MANUAL}").replace(char::is_control, " ");
@@ -210,7 +215,8 @@ fn diagnose(
 }
 
 fn node_faults(nodes: &BTreeMap<&str, Node>) -> Vec<Fault> {
-    let mut faults = nodes.iter().filter_map(|(name, node)| node.fault(name));
+    let all_are_partitioned = nodes.values().all(|it| !it.ready || it.network_fault() == Some(NodeFault::Partitioned));
+    let mut faults = nodes.iter().filter_map(|(name, node)| node.fault(name, all_are_partitioned));
     let mut lines: Vec<Fault> = faults.by_ref().take(MAX_NODE_LINES).collect();
     let rest = faults.count();
     if rest > 0 {

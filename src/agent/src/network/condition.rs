@@ -70,7 +70,21 @@ pub fn of(
 
 #[cfg(test)]
 mod tests {
+    use barque_api::node_health::FaultKind;
+
     use super::*;
+
+    #[test]
+    fn the_masters_read_each_reason_as_it_is_meant() {
+        for (verdict, expected) in [
+            (Verdict::Blocked(Vec::new()), FaultKind::Partitioned),
+            (Verdict::Partial(Vec::new()), FaultKind::PeersUnreachable),
+            (Verdict::Connected, FaultKind::HostNetwork),
+        ] {
+            let condition = of(Mode::Barque, &Settings::default(), &Ok(()), &verdict, &[Problem::NoForwarding]);
+            assert_eq!(FaultKind::of_network(&condition.status, &condition.reason.unwrap()), Some(expected));
+        }
+    }
 
     #[test]
     fn a_problem_of_the_host_is_named_and_keeps_the_node_in_service() {

@@ -1,13 +1,10 @@
-//! What the conditions and taints of one Node mean. Pure.
+//! The code, severity and wording of each fault in a node's [`Verdict`]. Pure.
 
 use barque_admin::findings::Severity::{self, Critical, Warning};
-use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::machine::{DISK_LOW, DNS_UNAVAILABLE, DUPLICATE_CONDITION, UNFIT};
+use barque_api::node_health::{self, FaultKind, Verdict};
 use barque_controllers::unfit_cause;
-use barque_network::records;
-use barque_runtime::epoch::OUT_OF_SERVICE;
 
 pub const NOT_READY: &str = "NodeNotReady";
 pub const NODE_UNFIT: &str = "NodeUnfit";
@@ -21,26 +18,16 @@ const FREE_DISK: &str = "free space in the agent's data directory (nodefs) or Do
 const RELIEVE: &str = "free some, or limit the Pods that use most; see docs/operate/node-resources.md";
 const DOCTOR: &str = "run `barque doctor` there, and read the agent's log";
 
-/// Type, code, severity, effect and remedy. A disk keeps its code when eviction begins.
-const KNOWN: [(&str, &str, Severity, &str, &str); 7] = [
-    (UNFIT, NODE_UNFIT, Critical, "cannot run Pods", REPAIR),
-    ("DiskPressure", "NodeDiskLow", Critical, "cannot run Pods: its disk is nearly full", FREE_DISK),
-    (DISK_LOW, "NodeDiskLow", Warning, "will evict Pods if its disk fills further", FREE_DISK),
-    ("MemoryPressure", "NodeMemoryPressure", Warning, "may evict Pods for lack of memory", RELIEVE),
-    ("PIDPressure", "NodePidPressure", Warning, "may evict Pods for lack of process ids", RELIEVE),
-    (DNS_UNAVAILABLE, "NodeDnsDown", Critical, "cannot serve DNS to Pods: the DNS process keeps failing", DOCTOR),
-    ("VirtualIPLinkDown", "NodeLinkDown", Warning, "cannot hold virtual IPs: a link has no carrier", DOCTOR),
+/// Kind, code, severity, effect and remedy. A disk keeps its code when eviction begins.
+const KNOWN: [(FaultKind, &str, Severity, &str, &str); 7] = [
+    (FaultKind::Unfit, NODE_UNFIT, Critical, "cannot run Pods", REPAIR),
+    (FaultKind::DiskPressure, "NodeDiskLow", Critical, "cannot run Pods: its disk is nearly full", FREE_DISK),
+    (FaultKind::DiskLow, "NodeDiskLow", Warning, "will evict Pods if its disk fills further", FREE_DISK),
+    (FaultKind::MemoryPressure, "NodeMemoryPressure", Warning, "may evict Pods for lack of memory", RELIEVE),
+    (FaultKind::PidPressure, "NodePidPressure", Warning, "may evict Pods for lack of process ids", RELIEVE),
+    (FaultKind::DnsDown, "NodeDnsDown", Critical, "cannot serve DNS to Pods: the DNS process keeps failing", DOCTOR),
+    (FaultKind::LinkDown, "NodeLinkDown", Warning, "cannot hold virtual IPs: a link has no carrier", DOCTOR),
 ];
-/// These have other checks. A machine may well have no watchdog.
-const ELSEWHERE: [&str; 5] =
-    ["Ready", records::CONDITION, records::ENCRYPTION, DUPLICATE_CONDITION, WATCHDOG_CONDITION];
-/// Words in other programs' types that are bad when `True`. They cover the defaults of node-problem-detector.
-const BAD_WORDS: &str =
-    "corrupt deadlock error fail frequent notready pressure problem readonly shutdown unavailable unhealthy unready";
-/// The endings of those that are bad when `False`.
-const GOOD_ENDINGS: [&str; 2] = ["Ready", "Healthy"];
-/// Taints that say that the machine is off.
-const OFF_TAINTS: [&str; 2] = [OUT_OF_SERVICE, "node.cloudprovider.kubernetes.io/shutdown"];
 
 /// Something that is wrong with a node that still reports.
 pub struct Fault {
@@ -51,7 +38,6 @@ pub struct Fault {
     pub effect: String,
     pub remedy: String,
     pub since: Option<Timestamp>,
-    repels_pods: bool,
 }
 
 /// The start of a text that a node or a user wrote.
@@ -75,81 +61,71 @@ pub fn changed_at(node: &Node, kind: &str) -> Option<Timestamp> {
     Some(find(node, kind)?.last_transition_time.as_ref()?.0)
 }
 
-/// The conditions of other programs, each with its bad status if the name tells.
-fn foreign(node: &Node) -> impl Iterator<Item = (&NodeCondition, Option<&'static str>)> {
-    let is_foreign = |kind: &str| !ELSEWHERE.contains(&kind) && KNOWN.iter().all(|known| known.0 != kind);
-    all(node).filter(move |it| is_foreign(&it.type_)).map(|it| {
-        let name = it.type_.to_lowercase();
-        let bad = BAD_WORDS.split(' ').any(|word| name.contains(word)).then_some("True");
-        (it, bad.or_else(|| GOOD_ENDINGS.iter().any(|end| it.type_.ends_with(end)).then_some("False")))
-    })
-}
-
 /// The types of the conditions that are `True`, and may be good or bad.
 pub fn unjudged(node: &Node) -> impl Iterator<Item = String> {
-    foreign(node).filter(|(it, bad)| bad.is_none() && it.status == "True").map(|(it, _)| quote(&it.type_))
+    node_health::unjudged(node).map(|it| quote(&it.type_))
+}
+
+/// `None` for the faults that have checks of their own: readiness, the Pod network, duplicates and unreliable nodes.
+fn describe(node: &Node, fault: &node_health::Fault<'_>) -> Option<Fault> {
+    if let Some(taint) = fault.taint.filter(|_| fault.kind == FaultKind::OutOfService) {
+        let name = node.metadata.name.as_deref().unwrap_or("NAME");
+        return Some(Fault {
+            code: "NodeOutOfService",
+            subject: taint.key.clone(),
+            severity: Warning,
+            effect: format!("cannot run Pods: ready, but still tainted {}", taint.key),
+            remedy: format!("run `kubectl taint node {name} {}-`", taint.key),
+            since: taint.time_added.as_ref().and_then(|added| changed_at(node, "Ready").max(Some(added.0))),
+        });
+    }
+    let condition = fault.condition?;
+    let since = changed_at(node, &condition.type_);
+    if fault.kind == FaultKind::Foreign {
+        let reason = condition.reason.as_deref().unwrap_or("no reason");
+        return Some(Fault {
+            code: "NodeCondition",
+            subject: quote(&condition.type_),
+            severity: Warning,
+            effect: quote(&format!("reported {}={} ({reason})", condition.type_, condition.status)),
+            remedy: "see `kubectl describe node`".to_owned(),
+            since,
+        });
+    }
+    let (_, code, severity, effect, remedy) = KNOWN.into_iter().find(|known| known.0 == fault.kind)?;
+    let (subject, detail) = match fault.kind {
+        FaultKind::Unfit => (unfit_cause(node), unfit_cause(node)),
+        FaultKind::DiskLow => (None, condition.message.as_deref()),
+        _ => (None, None),
+    };
+    Some(Fault {
+        code,
+        subject: quote(subject.unwrap_or_default()),
+        severity,
+        effect: detail.map_or_else(|| effect.to_owned(), |detail| format!("{effect}: {}", quote(detail))),
+        remedy: remedy.to_owned(),
+        since,
+    })
 }
 
 /// None for a silent node, whose conditions are stale.
 pub fn faults(node: &Node) -> Vec<Fault> {
     let mut found: Vec<Fault> = Vec::new();
-    if has(node, "Ready", "Unknown") {
-        return found;
-    }
-    for (kind, code, severity, effect, remedy) in KNOWN {
-        let Some(condition) = find(node, kind).filter(|it| it.status == "True") else { continue };
-        // The first three are stages of a filling disk, and only the worst counts.
-        if matches!(kind, "DiskPressure" | DISK_LOW) && !found.is_empty() {
-            continue;
+    for fault in Verdict::of(node).faults {
+        // Only the worst stage of a filling disk counts.
+        if found.is_empty() || !matches!(fault.kind, FaultKind::DiskPressure | FaultKind::DiskLow) {
+            found.extend(describe(node, &fault));
         }
-        let (subject, detail) = match kind {
-            UNFIT => (unfit_cause(node), unfit_cause(node)),
-            DISK_LOW => (None, condition.message.as_deref()),
-            _ => (None, None),
-        };
-        found.push(Fault {
-            code,
-            subject: quote(subject.unwrap_or_default()),
-            severity,
-            effect: detail.map_or_else(|| effect.to_owned(), |detail| format!("{effect}: {}", quote(detail))),
-            remedy: remedy.to_owned(),
-            since: changed_at(node, kind),
-            repels_pods: kind == UNFIT || kind.ends_with("Pressure"),
-        });
     }
-    let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    let forgotten = taints.filter(|it| OFF_TAINTS.contains(&it.key.as_str()) && has(node, "Ready", "True"));
-    found.extend(forgotten.map(|taint| Fault {
-        code: "NodeOutOfService",
-        subject: taint.key.clone(),
-        severity: Warning,
-        effect: format!("cannot run Pods: ready, but still tainted {}", taint.key),
-        remedy: format!("run `kubectl taint node {} {}-`", node.metadata.name.as_deref().unwrap_or("NAME"), taint.key),
-        since: taint.time_added.as_ref().and_then(|added| changed_at(node, "Ready").max(Some(added.0))),
-        repels_pods: true,
-    }));
-    found.extend(foreign(node).filter(|(it, bad)| *bad == Some(it.status.as_str())).map(|(it, _)| Fault {
-        code: "NodeCondition",
-        subject: quote(&it.type_),
-        severity: Warning,
-        effect: quote(&format!(
-            "reported {}={} ({})",
-            it.type_,
-            it.status,
-            it.reason.as_deref().unwrap_or("no reason")
-        )),
-        remedy: "see `kubectl describe node`".to_owned(),
-        since: changed_at(node, &it.type_),
-        repels_pods: false,
-    }));
     found
 }
 
 /// The code of the fault that keeps Pods off the node.
 pub fn obstacle(node: &Node) -> Option<&'static str> {
-    if !has(node, "Ready", "True") {
-        return Some(NOT_READY);
+    let fault = Verdict::of(node).faults.into_iter().find(|it| it.kind.repels_pods())?;
+    match fault.kind {
+        FaultKind::Silent | FaultKind::NotReady => Some(NOT_READY),
+        FaultKind::NoNetwork | FaultKind::Partitioned => Some(NO_NETWORK),
+        _ => describe(node, &fault).map(|it| it.code),
     }
-    let fault = faults(node).into_iter().find(|it| it.repels_pods);
-    fault.map(|it| it.code).or_else(|| has(node, records::CONDITION, "True").then_some(NO_NETWORK))
 }
