@@ -216,15 +216,15 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);
         request.yields_to_traefik = barque_teams::review::team(picture, &record.key().object.namespace).is_some()
             && picture.find("ingressclasses.networking.k8s.io", "", "traefik").is_some();
-        if let Some(local) = &mut request.local {
-            let slices = self.slices.lookup(&picture.view, picture, &request.name);
-            for slice in slices.iter().filter_map(|it| it.typed::<EndpointSlice>().ok()).filter(|it| gets_traffic(it)) {
-                for endpoint in slice.endpoints.iter().flatten() {
-                    let serves =
-                        is_ready(endpoint) || endpoint.conditions.as_ref().is_some_and(|it| it.serving == Some(true));
-                    if let Some(node) = endpoint.node_name.clone().filter(|_| serves) {
-                        *local.entry(node).or_default() |= is_ready(endpoint);
-                    }
+        let slices = self.slices.lookup(&picture.view, picture, &request.name);
+        for slice in slices.iter().filter_map(|it| it.typed::<EndpointSlice>().ok()).filter(|it| gets_traffic(it)) {
+            for endpoint in slice.endpoints.iter().flatten() {
+                let serves =
+                    is_ready(endpoint) || endpoint.conditions.as_ref().is_some_and(|it| it.serving == Some(true));
+                let Some(node) = endpoint.node_name.as_ref().filter(|_| serves) else { continue };
+                request.hosts.extend(is_ready(endpoint).then(|| node.clone()));
+                if let Some(local) = &mut request.local {
+                    *local.entry(node.clone()).or_default() |= is_ready(endpoint);
                 }
             }
         }

@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
+use barque_api::machine::has_machine;
+use barque_api::node_health::{FaultKind, Verdict, is_widespread};
 use barque_network::addresses::NodeAddresses;
-use barque_network::balancer::{Holder, granted_ports};
-use barque_network::records::{self, Protocol};
+use barque_network::balancer::{Holder, granted_ports, withdrawn_addresses};
+use barque_network::records::Protocol;
 use barque_network::vip::Subnets;
 use barque_settings::PoolConfig;
 
@@ -30,6 +32,12 @@ pub struct Candidate {
     pub ready: bool,
     /// It is silent, but not tainted for eviction: the masters may be at fault.
     pub(crate) spared: bool,
+    /// It forwards traffic, but cannot run Pods or is partitioned.
+    pub(crate) degraded: bool,
+    /// It reaches only its own Pods.
+    pub(crate) partitioned: bool,
+    /// It has a fault of any kind.
+    pub(crate) faulty: bool,
     pub(crate) cordoned: bool,
     /// Those that Services list.
     pub(crate) addresses: Vec<IpAddr>,
@@ -46,9 +54,9 @@ impl Candidate {
     /// `None` for an excluded node, and for one that does not report on its network:
     /// simulated nodes, and agents from before virtual IPs.
     pub fn of(node: &Node) -> Option<Self> {
-        let status = node.status.as_ref()?;
-        let condition = |kind: &str| status.conditions.iter().flatten().find(|it| it.type_ == kind);
-        let network = condition(records::CONDITION)?;
+        let status = node.status.as_ref().filter(|_| has_machine(node))?;
+        let verdict = Verdict::of(node);
+        let partitioned = verdict.has(&[FaultKind::Partitioned]);
         let labels = node.metadata.labels.clone().unwrap_or_default();
         let agent = status.daemon_endpoints.as_ref().and_then(|it| it.kubelet_endpoint.as_ref());
         let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -58,8 +66,11 @@ impl Candidate {
         let is_listed = |address: &IpAddr| alias.is_none_or(|(_, internal)| *address != internal);
         let candidate = Self {
             name: node.metadata.name.clone()?,
-            ready: network.status == "False" && condition("Ready").is_some_and(|it| it.status == "True"),
-            spared: !is_tainted && condition("Ready").is_some_and(|it| it.status == "Unknown"),
+            ready: verdict.forwards_traffic() && !partitioned && !verdict.has(&[FaultKind::NotReady]),
+            spared: !is_tainted && verdict.has(&[FaultKind::Silent]),
+            degraded: verdict.forwards_traffic() && (partitioned || !verdict.runs_pods()),
+            partitioned,
+            faulty: !verdict.is_healthy(),
             cordoned: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)),
             addresses: node_addresses(node).filter(is_listed).collect(),
             alias,
@@ -114,8 +125,11 @@ pub struct Request {
     /// With `externalTrafficPolicy: Local`: the nodes with serving endpoints, and
     /// whether one of them is ready.
     pub local: Option<BTreeMap<String, bool>>,
+    /// The nodes with ready endpoints, under either policy.
+    pub hosts: BTreeSet<String>,
     /// What it has now.
     pub shown: Vec<IpAddr>,
+    pub withdrawn: Vec<IpAddr>,
     pub holder: Option<Holder>,
     pub granted: Vec<Port>,
     /// It is a team's, so it does not get Traefik's ports even while Traefik's Service lacks them.
@@ -123,7 +137,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// `local` and `yields_to_traefik` are left for the caller to fill.
+    /// `local`, `hosts` and `yields_to_traefik` are left for the caller to fill.
     pub fn of(name: String, service: &Service) -> Self {
         let spec = service.spec.clone().unwrap_or_default();
         let annotation = |key: &str| service.metadata.annotations.as_ref()?.get(key).cloned();
@@ -137,7 +151,9 @@ impl Request {
             pool: annotation(POOL),
             requested: requested.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect(),
             local: (spec.external_traffic_policy.as_deref() == Some("Local")).then(BTreeMap::new),
+            hosts: BTreeSet::new(),
             shown: shown_addresses(service),
+            withdrawn: withdrawn_addresses(service),
             holder: Holder::of(service),
             yields_to_traefik: false,
             granted: granted_ports(service).unwrap_or_default(),
@@ -162,13 +178,29 @@ pub struct Cluster {
     pub node_ports: Option<RangeInclusive<u16>>,
 }
 
+impl Cluster {
+    /// Whether most of the nodes that forward traffic are degraded.
+    pub fn most_are_degraded(&self) -> bool {
+        let live = self.nodes.iter().filter(|node| node.ready || node.degraded);
+        is_widespread(live.clone().filter(|node| node.degraded).count(), live.count())
+    }
+
+    /// Whether only degraded nodes can serve a Service: they have all its endpoints, and no other node may or can
+    /// forward to those.
+    pub fn depends_on_degraded(&self, request: &Request) -> bool {
+        let closed = self.nodes.iter().filter(|node| node.degraded && (node.partitioned || request.local.is_some()));
+        !request.hosts.is_empty()
+            && closed.filter(|node| request.hosts.contains(&node.name)).count() == request.hosts.len()
+    }
+}
+
 /// How a Service is served.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Placement {
     #[default]
     Pending,
-    /// At these addresses, with those of its ports that are marked true.
-    Nodes(Vec<IpAddr>, Vec<(Port, bool)>),
+    /// At these addresses, with those of its ports that are marked true; and at those that were withdrawn.
+    Nodes(Vec<IpAddr>, Vec<(Port, bool)>, Vec<IpAddr>),
     Virtual(Holder),
 }
 

@@ -85,15 +85,28 @@ impl<'a> Ports<'a> {
             addresses.truncate(MAX_ADDRESSES);
             addresses.sort();
         }
+        let failed = self.cluster.nodes.iter().filter(|node| !node.ready).flat_map(|node| &node.addresses);
+        let withdrawn = failed.copied().filter(|it| {
+            (request.shown.contains(it) || request.withdrawn.contains(it))
+                && !addresses.contains(it)
+                && free().all(|port| self.local_user(*it, port).is_none())
+        });
+        let withdrawn: Vec<_> = withdrawn.take(MAX_ADDRESSES).collect();
         self.owners.extend(free().map(|port| (port, request.name.as_str())));
         let warning = clash.map(|clash| (PORT_IN_USE, clash));
-        Decision { placement: Placement::Nodes(addresses, ports), warning, taken }
+        Decision { placement: Placement::Nodes(addresses, ports, withdrawn), warning, taken }
     }
 
     fn addresses(&self, request: &Request) -> Vec<IpAddr> {
         let is_shown = |node: &Candidate| node.addresses.iter().any(|it| request.shown.contains(it));
-        let serves = |node: &Candidate| node.ready || (node.spared && is_shown(node));
-        let best_first: [&dyn Fn(&Candidate) -> bool; 3] = [
+        let was_shown =
+            |node: &Candidate| is_shown(node) || node.addresses.iter().any(|it| request.withdrawn.contains(it));
+        let (is_common, only_hosts) = (self.cluster.most_are_degraded(), self.cluster.depends_on_degraded(request));
+        let serves = |node: &Candidate| {
+            node.ready || (node.spared && is_shown(node)) || (is_common && node.degraded && was_shown(node))
+        };
+        let best_first: [&dyn Fn(&Candidate) -> bool; 4] = [
+            &|node| only_hosts && request.hosts.contains(&node.name),
             &|node| serves(node) && request.local.as_ref().is_some_and(|local| local.contains_key(&node.name)),
             &serves,
             // If no node is ready, more likely the masters are cut off from them.

@@ -4,7 +4,7 @@ use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
-use barque_network::balancer::{CONDITION, NODE_ADDRESSES, VIRTUAL_IP};
+use barque_network::balancer::{CONDITION, NODE_ADDRESSES, VIRTUAL_IP, node_addresses_message};
 use serde_json::{Value, json};
 
 use crate::model::{Placement, Port};
@@ -57,10 +57,10 @@ pub fn patch(service: &Object, placement: &Placement, now: Timestamp) -> Option<
                 "No longer served by Barque".to_owned(),
             ));
         }
-        Placement::Nodes(addresses, ports) => {
+        Placement::Nodes(addresses, ports, withdrawn) => {
             let ports: Vec<Value> = ports.iter().map(port_status).collect();
             let ingress = addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP", "ports": ports}));
-            (ingress.collect(), NODE_ADDRESSES, "Served at the addresses of nodes".to_owned())
+            (ingress.collect(), NODE_ADDRESSES, node_addresses_message(withdrawn))
         }
         Placement::Virtual(holder) => {
             let ingress = holder.addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"}));

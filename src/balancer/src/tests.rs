@@ -48,7 +48,8 @@ fn check(cluster: &Cluster, cases: &[(Request, &str)]) {
     for (decision, (request, expected)) in plan(cluster, &requests).into_iter().zip(cases) {
         let placement = match decision.placement {
             Placement::Pending => "pending".to_owned(),
-            Placement::Nodes(addresses, _) => format!("{addresses:?}"),
+            Placement::Nodes(addresses, _, withdrawn) if withdrawn.is_empty() => format!("{addresses:?}"),
+            Placement::Nodes(addresses, _, withdrawn) => format!("{addresses:?} and {withdrawn:?}"),
             Placement::Virtual(holder) => holder.to_string(),
         };
         let text = format!("{placement}; {}", decision.warning.map_or("ok".to_owned(), |it| it.1));
@@ -79,7 +80,7 @@ fn a_port_stays_with_the_service_that_has_it() {
 #[test]
 fn node_addresses_are_bounded_and_outlast_the_loss_of_all_nodes() {
     let mut cluster = cluster(200, json!([]));
-    assert!(matches!(&plan(&cluster, &[service("a")])[0].placement, Placement::Nodes(all, _) if all.len() == 100));
+    assert!(matches!(&plan(&cluster, &[service("a")])[0].placement, Placement::Nodes(all, ..) if all.len() == 100));
     for node in &mut cluster.nodes {
         node.ready = false;
     }
@@ -92,7 +93,9 @@ fn node_addresses_are_bounded_and_outlast_the_loss_of_all_nodes() {
 fn a_silent_node_keeps_its_address_until_it_is_tainted_for_eviction() {
     let mut cluster = cluster(2, json!([]));
     let served = || Request { shown: vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()], ..service("a") };
-    for (effect, expected) in [("NoSchedule", "[10.0.0.1, 10.0.0.2]; ok"), ("NoExecute", "[10.0.0.1]; ok")] {
+    for (effect, expected) in
+        [("NoSchedule", "[10.0.0.1, 10.0.0.2]; ok"), ("NoExecute", "[10.0.0.1] and [10.0.0.2]; ok")]
+    {
         let node = json!({
             "metadata": {"name": "n2"},
             "spec": {"taints": [{"key": "node.kubernetes.io/unreachable", "effect": effect}]},
@@ -229,4 +232,70 @@ fn a_team_gains_no_port_of_traefik() {
     let waiting = (team.clone(), "pending; Port 80/TCP is used by the ingress controller");
     check(&cluster, &[waiting, (service("traefik"), "[10.0.0.1]; ok")]);
     check(&cluster, &[(Request { granted: vec![(Tcp, 80)], ..team }, "[10.0.0.1]; ok")]);
+}
+
+/// A node for each letter: `h`ealthy, `u`nfit, not ready without `d`ocker, `p`artitioned, or missing `s`ome peers.
+fn judged(states: &str, pools: Value) -> Cluster {
+    let node = |(state, number): (char, u8)| {
+        let is = |states: &str| if states.contains(state) { "True" } else { "False" };
+        let reason = match state {
+            'p' => "TunnelBlocked",
+            's' => "PeersUnreachable",
+            _ => "PodNetworkReady",
+        };
+        let node = json!({"metadata": {"name": format!("n{number}")}, "status": {
+            "addresses": [{"type": "InternalIP", "address": format!("10.0.0.{number}")}],
+            "conditions": [
+                {"type": "Ready", "status": is("hups")},
+                {"type": "Unfit", "status": is("ud")},
+                {"type": "NetworkUnavailable", "status": is("p"), "reason": reason},
+            ],
+        }});
+        Candidate::of(&typed::from_value(node).unwrap()).unwrap()
+    };
+    Cluster { nodes: states.chars().zip(1..).map(node).collect(), ..cluster(0, pools) }
+}
+
+/// With its only endpoint on one node.
+fn hosted(request: Request, node: &str, is_local: bool) -> Request {
+    Request { hosts: [node.to_owned()].into(), local: is_local.then(|| [(node.to_owned(), true)].into()), ..request }
+}
+
+#[test]
+fn a_node_address_is_withdrawn_only_for_better_ones_and_is_still_served() {
+    let (first, second) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+    let listed = Request { shown: vec![first, second], ..service("a") };
+    let withdrawn = Request { shown: vec![second], withdrawn: vec![first], ..service("a") };
+    for (states, host, is_local, expected) in [
+        ("hh", "n1", false, "[10.0.0.1, 10.0.0.2]; ok"),
+        ("dh", "n1", false, "[10.0.0.2] and [10.0.0.1]; ok"),
+        ("dh", "n1", true, "[10.0.0.1]; ok"),
+        ("du", "n1", false, "[10.0.0.1, 10.0.0.2]; ok"),
+        ("dd", "n1", false, "[10.0.0.1, 10.0.0.2]; ok"),
+        ("ps", "n2", false, "[10.0.0.2] and [10.0.0.1]; ok"),
+        ("pss", "n1", false, "[10.0.0.1]; ok"),
+    ] {
+        for request in [&listed, &withdrawn] {
+            check(&judged(states, json!([])), &[(hosted(request.clone(), host, is_local), expected)]);
+        }
+    }
+    let mut cluster = judged("dh", json!([]));
+    cluster.used_locally.insert((first, (Tcp, 80)), "Pod b/proxy".into());
+    check(&cluster, &[(withdrawn, "[10.0.0.2]; ok")]);
+}
+
+#[test]
+fn a_virtual_ip_leaves_a_degraded_node_only_for_a_better_one() {
+    for (states, host, is_local, holder) in [
+        ("dsh", "n1", false, "n3"),
+        ("dhh", "n1", true, "n1"),
+        ("duu", "n2", false, "n1"),
+        ("pss", "n1", false, "n1"),
+        ("pss", "n2", false, "n2"),
+        ("shh", "n2", false, "n1"),
+    ] {
+        let cluster = judged(states, json!([{"addresses": ["10.0.0.50"]}]));
+        let expected = format!("10.0.0.50 held by {holder}");
+        check(&cluster, &[(hosted(holding("a", 50, "n1"), host, is_local), expected.as_str())]);
+    }
 }

@@ -129,15 +129,19 @@ impl<'a> Pools<'a> {
     /// A move breaks connections, so the holder stays unless it cannot serve.
     fn choose(&self, request: &Request, pool: &PoolConfig, addresses: &[IpAddr]) -> Option<&'a str> {
         let Cluster { nodes, down, .. } = self.cluster;
-        let able = nodes.iter().filter(|node| node.ready && !down.contains(&node.name) && node.may_hold(pool));
+        let holds = |node: &Candidate| request.holder.as_ref().is_some_and(|holder| holder.node == node.name);
+        let (is_common, only_hosts) = (self.cluster.most_are_degraded(), self.cluster.depends_on_degraded(request));
+        let is_needed = |node: &Candidate| only_hosts && request.hosts.contains(&node.name);
+        let serves = |node: &Candidate| node.ready || is_needed(node) || (is_common && node.degraded && holds(node));
+        let able = nodes.iter().filter(|node| serves(node) && !down.contains(&node.name) && node.may_hold(pool));
         // A pool may be outside all nodes' subnets, and a switch may fail for all of them.
         let mut on_link = addresses.to_vec();
         on_link.retain(|it| able.clone().any(|node| node.is_on_link(*it) == Some(true)));
         let rank = |node: &&Candidate| {
             let lacks_endpoint = request.local.as_ref().is_some_and(|local| local.get(&node.name) != Some(&true));
-            let is_new = request.holder.as_ref().is_none_or(|holder| holder.node != node.name);
             let off_link = on_link.iter().filter(|it| node.is_on_link(**it) == Some(false)).count();
-            (lacks_endpoint, off_link, is_new, node.cordoned, self.load.get(node.name.as_str()).copied())
+            let load = self.load.get(node.name.as_str()).copied();
+            (lacks_endpoint, off_link, !is_needed(node), !holds(node), node.faulty, node.cordoned, load)
         };
         able.min_by_key(rank).map(|node| node.name.as_str())
     }

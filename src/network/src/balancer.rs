@@ -12,6 +12,8 @@ use crate::records::Protocol;
 // A condition's message is a released format.
 const HELD_BY: &str = " held by ";
 const SINCE: &str = " since revision ";
+const AT_NODES: &str = "Served at the addresses of nodes";
+const WITHDRAWN: &str = "; not advertised while their nodes fail: ";
 
 /// Type of the condition. Only Services whose addresses Barque assigned have it.
 pub const CONDITION: &str = "barque.io/LoadBalancer";
@@ -33,6 +35,20 @@ pub fn granted_ports(service: &Service) -> Option<Vec<(Protocol, u16)>> {
     let first = service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?.first()?;
     let ports = first.ports.iter().flatten().filter(|port| port.error.is_none());
     Some(ports.filter_map(|it| Some((Protocol::parse(Some(&it.protocol))?, it.port.try_into().ok()?))).collect())
+}
+
+/// The message that goes with [`NODE_ADDRESSES`], from which [`withdrawn_addresses`] reads.
+pub fn node_addresses_message(withdrawn: &[IpAddr]) -> String {
+    let listed: Vec<String> = withdrawn.iter().map(IpAddr::to_string).collect();
+    if listed.is_empty() { AT_NODES.to_owned() } else { format!("{AT_NODES}{WITHDRAWN}{}", listed.join(",")) }
+}
+
+/// The addresses of failed nodes that a Service no longer lists. They are still served, because clients and DNS
+/// records may still have them.
+pub fn withdrawn_addresses(service: &Service) -> Vec<IpAddr> {
+    let parts =
+        condition(service).filter(|it| it.reason == NODE_ADDRESSES).and_then(|it| it.message.split_once(WITHDRAWN));
+    parts.into_iter().flat_map(|(_, listed)| listed.split(',')).filter_map(|it| it.parse().ok()).collect()
 }
 
 /// The node that holds a Service's virtual IPs. Its text form is stored and read

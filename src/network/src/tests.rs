@@ -11,6 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::attachments::{Attachment, Attachments};
+use crate::balancer::{CONDITION, NODE_ADDRESSES, node_addresses_message};
 use crate::cni::CniOptions;
 use crate::kernel::nft;
 use crate::records::Backend;
@@ -184,6 +185,23 @@ fn a_slice_that_is_labelled_headless_gets_no_traffic() {
     let table = rules(&web);
     assert!(!table.contains("10.244.0.2") && table.contains("fd44::2"), "{table}");
     assert_eq!((web.proxied_endpoints().count(), web.endpoints().count()), (1, 2));
+}
+
+#[test]
+fn a_withdrawn_address_is_served_like_a_listed_one() {
+    let rules = |listed: &[&str], message: String| {
+        let mut web = offer(1, json!({"ports": [{"port": 80}]}), &[2]);
+        let ingress: Vec<_> =
+            listed.iter().map(|ip| json!({"ip": ip, "ports": [{"port": 80, "protocol": "TCP"}]})).collect();
+        let condition = json!({"type": CONDITION, "status": "True", "reason": NODE_ADDRESSES, "message": message,
+            "lastTransitionTime": "2027-01-01T00:00:00Z"});
+        let status = json!({"conditions": [condition], "loadBalancer": {"ingress": ingress}});
+        Arc::make_mut(&mut web.service).status = Some(serde_json::from_value(status).unwrap());
+        services::fragment(&site(), &[], &web)
+    };
+    let withdrawn = rules(&["192.0.2.1"], node_addresses_message(&[[192, 0, 2, 2].into()]));
+    assert_eq!(withdrawn, rules(&["192.0.2.1", "192.0.2.2"], node_addresses_message(&[])));
+    assert_ne!(withdrawn, rules(&["192.0.2.1"], node_addresses_message(&[])));
 }
 
 #[test]

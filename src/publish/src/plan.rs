@@ -80,7 +80,7 @@ pub fn plan(targets: &[Target], means: &Means<'_>, problems: &mut Vec<Problem>) 
         // A floating IP stays where it is for as long as it can.
         let last = recorded.and_then(|recorded| recorded.machine.as_ref());
         let same = target.machines.iter().find(|machine| last.is_some_and(|last| last.name == machine.name));
-        if let Some(machine) = same.or(target.machines.first()) {
+        if let Some(machine) = same.or(target.preferred.as_ref()).or(target.machines.first()) {
             plan.hook.insert(key, set(names, Some(machine.clone())));
         } else {
             fail("No live machine of the cluster serves it; the hook is not called".to_owned());
@@ -161,6 +161,7 @@ mod tests {
             names: Ok(names.iter().map(|name| (*name).to_owned()).collect()),
             addresses: machines.iter().map(|machine| machine.address).collect(),
             machines,
+            preferred: None,
         }
     }
 
@@ -188,6 +189,16 @@ mod tests {
         };
         assert_eq!(chosen(&[1, 2, 3]), "n2");
         assert_eq!(chosen(&[1, 3]), "n1");
+    }
+
+    #[test]
+    fn a_floating_ip_that_must_move_goes_to_a_healthy_node() {
+        for (before, expected) in [(1, "n1"), (2, "n3")] {
+            let mut db = target("db", &[DB], &[1, 3]);
+            db.preferred = db.machines.last().cloned();
+            let (plan, _) = after(&published(&[before]), &[db]);
+            assert_eq!(plan.hook["service:default:db"].publication.machine.as_ref().unwrap().name, expected);
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
+use barque_api::node_health::Verdict;
 use barque_api::{Object, names};
 use barque_master::master_names;
 use barque_master::vip;
@@ -64,6 +65,8 @@ pub struct Target {
     pub addresses: BTreeSet<IpAddr>,
     /// The live machines that serve it.
     pub machines: BTreeSet<Machine>,
+    /// The first of them that is a healthy node.
+    pub preferred: Option<Machine>,
 }
 
 /// All targets: the API first, then the oldest. Adds to `problems` what cannot be one.
@@ -99,8 +102,10 @@ pub fn read(
             .filter_map(|ip| ip.parse::<IpAddr>().ok());
         let addresses: BTreeSet<IpAddr> =
             shown.filter(|address| !nodes.is_dead(*address)).take(MAX_ADDRESSES).collect();
-        let machines = addresses.iter().filter_map(|address| nodes.serving.get(address)).flatten().cloned().collect();
-        targets.push(Target { subject, names: requested_names(object, value), addresses, machines });
+        let machines: BTreeSet<Machine> =
+            addresses.iter().filter_map(|address| nodes.serving.get(address)).flatten().cloned().collect();
+        let preferred = machines.iter().find(|it| nodes.healthy.contains(&it.name)).cloned();
+        targets.push(Target { subject, names: requested_names(object, value), addresses, machines, preferred });
     }
     Ok(targets)
 }
@@ -162,13 +167,15 @@ fn api_target(
         Some(address) => BTreeSet::from([address]),
         None => machines.iter().map(|machine| machine.address).collect(),
     };
-    Ok(Target { subject, names: Ok(api.name.iter().cloned().collect()), addresses, machines })
+    Ok(Target { subject, names: Ok(api.name.iter().cloned().collect()), addresses, machines, preferred: None })
 }
 
 #[derive(Default)]
 struct Nodes {
     /// The live nodes at each node address and virtual IP. Nodes behind one NAT share an address.
     serving: BTreeMap<IpAddr, Vec<Machine>>,
+    /// The names of the live nodes without a fault.
+    healthy: BTreeSet<String>,
     /// The addresses of nodes that are down.
     down: BTreeSet<IpAddr>,
     /// The internal and the external address of each node that has both.
@@ -193,6 +200,7 @@ impl Nodes {
             for address in addresses {
                 nodes.serving.entry(address).or_default().push(machine.clone());
             }
+            nodes.healthy.extend(Verdict::of(&node).is_healthy().then(|| name.clone()));
             live.insert(name, machine);
         }
         for record in snapshot.list(SERVICES, None).filter(|record| mentions(record, "LoadBalancer")) {

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 
 use super::nat::{Affinity, Frontend};
 use super::{Family, Fragment, MASQUERADE, Site, identifier};
-use crate::balancer::granted_ports;
+use crate::balancer::{granted_ports, withdrawn_addresses};
 use crate::dead_peers::DeadPeers;
 use crate::endpoints::{select, select_hosts};
 use crate::records::{Protocol, cidr, digest};
@@ -75,6 +75,7 @@ fn external_addresses(offer: &Offer, spec: &ServiceSpec) -> BTreeMap<IpAddr, boo
     // Traffic for a proxying load balancer must really go through it.
     let balancers = ingress.into_iter().flatten().filter(|it| it.ip_mode.as_deref() != Some("Proxy"));
     let balancers = balancers.filter_map(|it| Some((it.ip.as_ref()?.parse().ok()?, true)));
+    let balancers = balancers.chain(withdrawn_addresses(&offer.service).into_iter().map(|it| (it, true)));
     spec.external_ips.iter().flatten().filter_map(|it| Some((it.parse().ok()?, false))).chain(balancers).collect()
 }
 
