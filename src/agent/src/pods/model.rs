@@ -563,7 +563,8 @@ pub struct Memory {
     pub start_time: Option<Timestamp>,
     /// The Pod was refused or ran out of time.
     pub verdict: Option<Verdict>,
-    /// Containers (by id) that, or whose sandbox, died while the engine could not say so.
+    /// Containers (by id) that, or whose sandbox, died while the engine could not say so. Also the sandbox's id,
+    /// if no container has a process left.
     pub dead: BTreeSet<String>,
     /// The status reported last.
     pub status: Option<PodStatus>,

@@ -58,7 +58,9 @@ pub fn build(
             .filter(|_| matches!(phase, "Succeeded" | "Failed") || desired.deleting())
             .unwrap_or_default(),
     };
-    let sandbox_ready = sandbox_ips.is_some() && !ips.is_empty();
+    // Without the engine, dead containers still show as running. This tells the leader that the Pod may be replaced.
+    let is_gone = seen.containers.iter().any(|it| it.running() && memory.dead.contains(&it.sandbox));
+    let sandbox_ready = sandbox_ips.is_some() && !ips.is_empty() && !is_gone;
     let mut status = PodStatus {
         phase: Some(phase.to_owned()),
         reason: verdict.map(|v| v.reason.clone()).or_else(|| ended(desired).and_then(|status| status.reason.clone())),

@@ -294,3 +294,13 @@ fn a_resize_that_waits_and_one_that_fails() {
     let replaced = status(&sized("2"), &view, &memory, 6);
     assert_eq!(condition(&replaced, "PodResizeInProgress"), triple("True", "", ""));
 }
+
+#[test]
+fn a_pod_whose_processes_are_gone_says_so_without_the_engine() {
+    let (view, mut memory) = (seen(vec![record("a", 0, running())]), ready());
+    // A container that has failed a probe counts as dead, but still runs.
+    for (dead, expected) in [("a-0", "True"), ("sb", "False")] {
+        memory.dead.insert(dead.to_owned());
+        assert_eq!(condition(&status(&one("Always"), &view, &memory, 5), "PodReadyToStartContainers").0, expected);
+    }
+}

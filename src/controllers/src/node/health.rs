@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::node_health::{FaultKind, Verdict};
 use barque_api::world::format_time;
 use barque_runtime::{
     Batch, Controller, Event, EventNote, EventSource, EventType, Liveness, ObjectName, Picture, Planned, Reconcile,
@@ -250,6 +251,12 @@ impl NodeLifecycleController {
     }
 }
 
+/// Whether no ready node reaches another. Then none is a better place for a Pod than the rest.
+fn all_are_partitioned(context: &ReconcileContext) -> bool {
+    let mut nodes = context.snapshot.list(NODES, None).filter_map(|record| record.typed::<Node>().ok());
+    nodes.all(|node| Verdict::of(&node).has(&[FaultKind::Partitioned, FaultKind::Silent, FaultKind::NotReady]))
+}
+
 fn is_to_be_given_up(node: &Node) -> bool {
     matches!(ready(node), "False" | "Unknown") && !node_taints(node).iter().any(gives_up)
 }
@@ -301,11 +308,20 @@ impl Controller for NodeLifecycleController {
             return Reconcile { events: self.removed(key).into_iter().collect(), ..Reconcile::default() };
         };
         let Some(node) = decode::<Node>(Arc::clone(record)) else { return Reconcile::done() };
-        let wanted = taints::wanted(&node.value, context.now);
+        let mut wanted = taints::wanted(&node.value, context.now);
+        let is_partitioned = Verdict::of(&node.value).has(&[FaultKind::Partitioned]);
+        if is_partitioned && all_are_partitioned(context) {
+            wanted.retain(|taint| taint.key != taints::NO_NETWORK || taint.effect != "NoSchedule");
+        }
         match taints::write(&node, &wanted) {
             // The next pass tells of the node: with a write that fails it would be lost.
             Some(write) => Reconcile::write(write),
-            None => Reconcile { events: self.registered(&node, context).into_iter().collect(), ..Reconcile::default() },
+            None => Reconcile {
+                events: self.registered(&node, context).into_iter().collect(),
+                // Its taint depends on the other nodes.
+                requeue_after: is_partitioned.then_some(self.options.monitor_grace),
+                ..Reconcile::default()
+            },
         }
     }
 }

@@ -28,6 +28,22 @@ pub fn is_replaceable(pod: &Pod, taint: &Taint, snapshot: &Snapshot) -> bool {
         && twins::exclusives(snapshot, pod).is_empty()
 }
 
+/// Whether its owner expects it to end before its replacement starts: a Job, or a Deployment without surge.
+pub(super) fn must_end_first(pod: &Pod, snapshot: &Snapshot) -> bool {
+    let strategy = || {
+        let set = decode::<ReplicaSet>(owner(pod, "ReplicaSet", "replicasets.apps", snapshot)?)?;
+        let deployment = controller_of(&set.value.metadata).filter(|it| it.kind == "Deployment")?;
+        snapshot
+            .find("deployments.apps", pod.metadata.namespace.as_deref()?, &deployment.name)?
+            .field(&["spec", "strategy"])
+    };
+    job(pod, snapshot).is_some()
+        || strategy().is_some_and(|it| {
+            let surge = &it["rollingUpdate"]["maxSurge"];
+            it["type"] == "Recreate" || *surge == 0 || *surge == "0%"
+        })
+}
+
 fn owner(pod: &Pod, kind: &str, resource: &str, snapshot: &Snapshot) -> Option<Arc<Record>> {
     let owner = controller_of(&pod.metadata).filter(|owner| owner.kind == kind)?;
     snapshot.find(resource, pod.metadata.namespace.as_deref()?, &owner.name).filter(|it| it.uid() == owner.uid).cloned()

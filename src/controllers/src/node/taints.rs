@@ -15,6 +15,7 @@ use crate::indexes::Typed;
 use crate::patch;
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
+pub const NO_NETWORK: &str = "node.kubernetes.io/network-unavailable";
 
 /// Conditions with the status that is trouble, and the taint that says so.
 const TROUBLES: &[(&str, &str, &str)] = &[
@@ -24,7 +25,7 @@ const TROUBLES: &[(&str, &str, &str)] = &[
     (UNFIT, "True", NOT_READY),
     ("MemoryPressure", "True", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "True", "node.kubernetes.io/disk-pressure"),
-    ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
+    ("NetworkUnavailable", "True", NO_NETWORK),
     ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
 ];
 

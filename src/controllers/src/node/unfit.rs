@@ -1,4 +1,6 @@
 //! Evicts the replaceable Pods that are not ready on a node that says it cannot run Pods. Ready Pods stay.
+//!
+//! Such a node may be unable to stop a container, so an evicted Pod can run on beside its replacement.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,17 +8,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
+use barque_api::node_health::Verdict;
+use barque_api::stuck::Stuck;
 use barque_runtime::{
     Batch, Controller, Duty, DutyContext, Event, EventSource, EventType, ObjectName, Picture, Planned, Reconcile,
     ReconcileContext, run_controller, twins,
 };
 use parking_lot::Mutex;
 
-use super::replacement::{is_replaceable, template};
+use super::replacement::{is_replaceable, must_end_first, template};
 use super::taints::{self, Patience, patience};
 use super::zones::most_are_unfit;
-use super::{NODES, NOT_READY, all_nodes, unfit_cause};
-use crate::indexes::Indexes;
+use super::{NODES, NOT_READY, all_nodes, node_taints, unfit_cause};
+use crate::indexes::{Indexes, Typed};
 use crate::{patch, pods};
 
 /// Longer than the period of the agents' tests, so that all nodes with a common fault have reported it.
@@ -49,8 +53,27 @@ pub(super) struct UnfitNodeController {
     since: Mutex<HashMap<Arc<str>, Duration>>,
 }
 
+/// Whether a container of the Pod may have a process. One that is being created may have one already.
+fn may_be_running(pod: &Pod) -> bool {
+    let lists = pod.status.iter().flat_map(|it| [&it.init_container_statuses, &it.container_statuses]);
+    let mut states = lists.flatten().flatten().filter_map(|it| it.state.as_ref());
+    pods::condition(pod, "PodReadyToStartContainers").is_some_and(|it| it.status == "True")
+        && states.any(|state| {
+            let failure = state.waiting.as_ref().and_then(|it| Stuck::parse(it.reason.as_deref()?));
+            state.terminated.is_none() && failure.is_none()
+        })
+}
+
+/// Whether a node's health, taints and labels allow the Pod's replacement. Room is the scheduler's concern.
+fn could_take(node: &Node, pod: &Pod) -> bool {
+    let mut selector = pod.spec.iter().flat_map(|spec| spec.node_selector.iter().flatten());
+    selector.all(|(key, value)| node.metadata.labels.as_ref().and_then(|labels| labels.get(key)) == Some(value))
+        && node_taints(node).iter().all(|it| it.effect == "PreferNoSchedule" || patience(pod, it) != Patience::None)
+        && Verdict::of(node).takes_pods()
+}
+
 /// Whether a Pod is of no use where it is, and its replacement would go to another node.
-fn should_move(pod: &Pod, context: &ReconcileContext) -> bool {
+fn should_move(pod: &Pod, nodes: &[Typed<Node>], context: &ReconcileContext) -> bool {
     let taint = |effect: &str| taints::new(NOT_READY, effect, context.now);
     pods::is_active(pod)
         && !pods::is_ready(pod)
@@ -58,6 +81,8 @@ fn should_move(pod: &Pod, context: &ReconcileContext) -> bool {
         && patience(pod, &taint("NoSchedule")) == Patience::None
         && twins::tie(&context.snapshot, pod).is_none()
         && template(pod, &context.snapshot).and_then(|it| it.spec?.node_name).is_none_or(|name| name.is_empty())
+        && !(may_be_running(pod) && must_end_first(pod, &context.snapshot))
+        && nodes.iter().any(|node| could_take(&node.value, pod))
 }
 
 impl Controller for UnfitNodeController {
@@ -97,7 +122,8 @@ impl Controller for UnfitNodeController {
             if context.running_for < start + DELAY {
                 continue;
             }
-            for pod in self.indexes.pods_on(context, name).iter().filter(|pod| should_move(&pod.value, context)) {
+            for pod in self.indexes.pods_on(context, name).iter().filter(|pod| should_move(&pod.value, &nodes, context))
+            {
                 let why = format!("Node {name} cannot run Pods: {cause}");
                 marks.extend(pods::mark_disrupted(pod, context.now, "NodeUnfit", &why).map(Planned::from));
                 let note = patch::note("pods", &pod.record, EventType::Warning, "NodeUnfit", why);

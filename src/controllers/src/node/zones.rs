@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::machine::has_machine;
+use barque_api::node_health::{Verdict, is_widespread};
 use barque_faults::Bug;
 
-use super::{NodeLifecycleOptions, ready, unfit_cause};
+use super::{NodeLifecycleOptions, ready};
 use crate::indexes::Typed;
 
 const REGION: &str = "topology.kubernetes.io/region";
@@ -27,7 +28,7 @@ pub fn zone_of(node: &Node) -> ZoneName {
 
 /// Whether so many nodes cannot run Pods that the cause is probably a common one.
 pub fn most_are_unfit(nodes: &[Typed<Node>]) -> bool {
-    nodes.iter().filter(|it| ready(&it.value) != "True" || unfit_cause(&it.value).is_some()).count() * 2 > nodes.len()
+    is_widespread(nodes.iter().filter(|it| !Verdict::of(&it.value).runs_pods()).count(), nodes.len())
 }
 
 /// How a zone looks.

@@ -92,7 +92,9 @@ impl Worker {
         // These would have been killed by now, and are no longer probed.
         let condemned =
             running().filter(|it| self.memory.probes.get(&it.id).is_some_and(|probes| probes.failed.is_some()));
-        self.memory.dead = dead.chain(condemned).map(|record| record.id.clone()).collect();
+        let all_are_gone = is_certain && scan.is_some() && !running().any(|it| alive.contains(&it.id));
+        let sandboxes = running().filter(|_| all_are_gone).map(|record| record.sandbox.clone());
+        self.memory.dead = dead.chain(condemned).map(|record| record.id.clone()).chain(sandboxes).collect();
     }
 }
 

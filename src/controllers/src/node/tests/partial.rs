@@ -102,3 +102,54 @@ fn the_brake_of_a_zone_covers_machines_unless_they_are_known_to_be_dead() {
     pass(&mut cluster, 60, &NAMES[3..]);
     assert_eq!((given_up(&cluster), holding(&cluster)), (0, Some(Brake::Zone)));
 }
+
+/// Keeps out a Pod that runs on two nodes, because Docker was stopped under its init container.
+#[test]
+fn a_pod_without_surge_leaves_an_unfit_node_only_once_its_processes_are_gone() {
+    for (strategy, evictions) in
+        [(json!({"type": "Recreate"}), 0), (json!({"rollingUpdate": {"maxSurge": 0}}), 0), (json!({}), 1)]
+    {
+        let mut cluster = running("ab");
+        let spec = json!({"selector": {}, "strategy": strategy, "template": {}});
+        cluster.create("deployments.apps", json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec}));
+        let uid = cluster.object("deployments.apps", "default", "web").unwrap().uid().to_owned();
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": uid, "controller": true});
+        cluster.patch("replicasets.apps", "default", "web", json!({"metadata": {"ownerReferences": [owner]}}));
+        set_unfit(&mut cluster, "n0", "True");
+        for (sandbox, expected) in [("True", evictions), ("False", 1)] {
+            let status = json!({
+                "conditions": [
+                    {"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": sandbox},
+                ],
+                "initContainerStatuses": [{"name": "migrate", "state": {"running": {}}}],
+            });
+            cluster.patch_status("pods", "default", "n0", status);
+            pass(&mut cluster, 20, &NAMES[..2]);
+            assert_eq!(evicted(&cluster), expected, "{strategy} {sandbox}");
+        }
+    }
+}
+
+#[test]
+fn a_pod_stays_on_an_unfit_node_while_no_other_could_take_it() {
+    let mut cluster = running("ab");
+    kill(&mut cluster, "n0");
+    set_unfit(&mut cluster, "n0", "True");
+    for (is_cordoned, evictions) in [(true, 0), (false, 1)] {
+        cluster.patch("nodes", "", "n1", json!({"spec": {"unschedulable": is_cordoned}}));
+        pass(&mut cluster, 20, &NAMES[..2]);
+        assert_eq!(evicted(&cluster), evictions);
+    }
+}
+
+#[test]
+fn a_partitioned_node_gets_pods_only_while_all_are_partitioned() {
+    let mut cluster = running("ab");
+    for (name, status, taints) in [("n0", "True", 1), ("n1", "True", 0), ("n1", "False", 1)] {
+        let network = json!({"type": "NetworkUnavailable", "status": status, "reason": "TunnelBlocked"});
+        cluster.patch_status("nodes", "", name, json!({"conditions": [{"type": "Ready", "status": "True"}, network]}));
+        pass(&mut cluster, 12, &NAMES[..2]);
+        assert_eq!(taints_of(&cluster, "n0").len(), taints, "{name} {status}");
+    }
+}
