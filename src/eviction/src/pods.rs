@@ -49,6 +49,14 @@ pub fn rank(spec: &PodSpec, signal: Signal, used: u64) -> impl Ord + use<> {
     (signal.is_bytes() && excess <= 0, spec.priority.unwrap_or(0), Reverse(excess))
 }
 
+/// Whether evicting a Pod that uses this much can help. When something else fills a disk, Pods that hold next to
+/// nothing keep serving. Once half of the reserve is gone they go too: one may write where it is not measured.
+pub fn is_worth_evicting(breach: &Breach, used: u64) -> bool {
+    breach.signal.condition() != Condition::Disk
+        || used >= breach.threshold / 100
+        || breach.available < breach.threshold / 2
+}
+
 /// `status.message` of an evicted Pod.
 pub fn message(spec: &PodSpec, breach: &Breach, used: u64) -> String {
     let signal = breach.signal;
@@ -71,6 +79,17 @@ mod tests {
     fn spec(priority: i32, memory: &str) -> PodSpec {
         let container = json!({"name": "a", "resources": {"requests": {"memory": memory}}});
         typed::from_value(json!({"priority": priority, "containers": [container]})).unwrap()
+    }
+
+    #[test]
+    fn a_disk_that_something_else_fills_costs_no_small_pod_at_first() {
+        let evicts = |signal: Signal, available: u64, used: u64| {
+            is_worth_evicting(&Breach { signal, threshold: 1000, available, grace_seconds: 0 }, used)
+        };
+        assert!(!evicts(Signal::NodeFs, 500, 9));
+        assert!(evicts(Signal::NodeFs, 500, 10));
+        assert!(evicts(Signal::NodeFs, 499, 0));
+        assert!(evicts(Signal::Memory, 999, 0));
     }
 
     #[test]

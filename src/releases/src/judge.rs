@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::node_health::{self, FaultKind};
 use barque_apiserver::pipeline::releases::{Health, Policy};
+use barque_store::Snapshot;
 use tokio::time::Instant;
 
-/// No timeout fires this soon after an election, so that an outage of the masters undoes nothing.
+/// No timeout fires this soon after an election or after all nodes were silent, so that such an outage undoes nothing.
 const LEADER_GRACE: Duration = Duration::from_secs(30);
 /// A failure that is found this long after a rollout was due, as after a restore, is not undone:
 /// the rollout may have served well for days.
@@ -46,6 +49,8 @@ pub struct Judge {
     healthy: Option<(Instant, u64)>,
     /// The rollout's recorded start, and the first look at it.
     first: Option<(i64, Moment)>,
+    /// When all nodes were last seen silent.
+    outage: Option<Instant>,
 }
 
 impl Judge {
@@ -61,6 +66,27 @@ impl Judge {
         let age = if is_inherited { u64::try_from(unix_now - started).unwrap_or(0) } else { 0 };
         let (_, first) = *self.first.get_or_insert((started, Moment { now, leading_since, age }));
         Moment { now, leading_since, age: first.age + now.duration_since(first.now).as_secs() }
+    }
+
+    /// As [`Self::judge`], but no rollback begins while all nodes are silent: the Pods' statuses are stale then, and
+    /// the earlier version could not start either.
+    pub fn judge_in(
+        &mut self,
+        snapshot: &Snapshot,
+        workloads: &[(String, Health)],
+        policy: Policy,
+        moment: Moment,
+    ) -> Verdict {
+        let is_silent = |node: &Node| node_health::Verdict::of(node).has(&[FaultKind::Silent]);
+        let mut nodes = snapshot.list("nodes", None).peekable();
+        if nodes.peek().is_some() && nodes.all(|it| it.typed::<Node>().is_ok_and(|node| is_silent(&node))) {
+            self.outage = Some(moment.now);
+        }
+        let is_held = self.outage.is_some_and(|seen| moment.now.duration_since(seen) < LEADER_GRACE);
+        match self.judge(workloads, policy, moment) {
+            Verdict::Failed(_) if is_held && policy.rollback => Verdict::Undecided,
+            verdict => verdict,
+        }
     }
 
     /// `workloads` are names with their health.
@@ -99,6 +125,10 @@ pub fn culprit(workloads: &[(String, Health)]) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use barque_api::Object;
+    use barque_store::{Draft, Key, Limits, Op, Replica};
+    use serde_json::json;
+
     use super::*;
 
     /// The verdict at the last of some looks, each at a second of the rollout. The leader starts at the first.
@@ -119,6 +149,22 @@ mod tests {
 
     fn waiting() -> Health {
         Health::Waiting("0 of 1 ready".to_owned())
+    }
+
+    #[test]
+    fn nothing_is_rolled_back_while_all_nodes_are_silent() {
+        let (start, mut judge) = (Instant::now(), Judge::default());
+        let policy = Policy { rollback: true, ..Policy::default() };
+        let replica = Replica::new(Limits::default());
+        for (age, ready, fails) in [(400, "Unknown", false), (429, "True", false), (430, "True", true)] {
+            let node = json!({"metadata": {"name": "n1", "uid": "u"},
+                              "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+            let mut snapshot = Snapshot::clone(&replica.view().snapshot());
+            snapshot.stage(&Op::Put(Key::new("nodes", "", "n1"), Draft::encode(&Object::from_value(node).unwrap())));
+            let moment = Moment { now: start + Duration::from_secs(age), leading_since: start, age };
+            let verdict = judge.judge_in(&snapshot, &[("web".to_owned(), waiting())], policy, moment);
+            assert_eq!(verdict != Verdict::Undecided, fails, "{age}");
+        }
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl Revisions {
             states.extend(unserved.take_new(&self.pipeline.unserved(&rollout.baseline.over(snapshot), head)));
         }
         let moment = rollout.judge.moment(self.started, head.created, now);
-        let reason = match rollout.judge.judge(&states, head.policy, moment) {
+        let reason = match rollout.judge.judge_in(snapshot, &states, head.policy, moment) {
             Verdict::Undecided => return Ok(()),
             Verdict::Healthy if unjudged.is_empty() => {
                 let mut details = head.details(snapshot)?;

@@ -201,7 +201,7 @@ impl Workloads {
         let states = [(object.name().to_owned(), health(snapshot, workload, state.since - NOTICE_SECONDS, now))];
         let judge = self.judges.entry(uid.to_owned()).or_default();
         let moment = judge.moment(self.started, state.since, now);
-        let verdict = judge.judge(&states, policy, moment);
+        let verdict = judge.judge_in(snapshot, &states, policy, moment);
         // A release that is watching decides first. Otherwise it would take our rollback for its success.
         let is_in_release = || releases.iter().flat_map(|it| &it.objects).any(|it| it.applied && it.uid == uid);
         match verdict {
@@ -210,8 +210,9 @@ impl Workloads {
                 let good = object.get(TEMPLATE).cloned();
                 self.save(workload, &State { good, stage: Stage::Settled, ..state }).await
             }
-            Verdict::Failed(_) if state.stage == Stage::Restored => {
-                self.save(workload, &State { stage: Stage::Settled, ..state }).await
+            Verdict::Failed(reason) if state.stage == Stage::Restored => {
+                let outcome = Some(format!("{} also fails with its earlier template: {reason}", workload.key()));
+                self.save(workload, &State { stage: Stage::Settled, outcome, ..state }).await
             }
             Verdict::Failed(_) if is_in_release() => Ok(()),
             Verdict::Failed(reason) => self.revert(snapshot, workload, state, &reason, moment.is_late(policy)).await,

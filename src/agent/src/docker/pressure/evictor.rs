@@ -65,9 +65,11 @@ impl Manager {
         candidates.retain(|pod| !pods::is_critical(pod.spec()) && !stuck.iter().any(|uid| uid == pod.uid()));
         let measurements: Vec<_> = candidates.into_iter().map(|pod| self.with_usage(pod, signal)).collect();
         let measured: Vec<_> = futures::stream::iter(measurements).buffer_unordered(PARALLEL).try_collect().await?;
-        let victim = measured.into_iter().min_by_key(|(pod, used)| pods::rank(pod.spec(), signal, *used));
         // Measuring takes time, in which the pressure may have passed.
-        let Some(((pod, used), breach)) = victim.zip(self.breach(signal).await) else { return Ok(None) };
+        let Some(breach) = self.breach(signal).await else { return Ok(None) };
+        let useful = measured.into_iter().filter(|(_, used)| pods::is_worth_evicting(&breach, *used));
+        let victim = useful.min_by_key(|(pod, used)| pods::rank(pod.spec(), signal, *used));
+        let Some((pod, used)) = victim else { return Ok(None) };
         self.evict(&pod, used, breach).await;
         Ok(Some(pod.uid().to_owned()))
     }
