@@ -16,7 +16,7 @@ use barque_pki::certificates::Certificates;
 use barque_process::errors;
 use barque_raft::{Member, MemberRole, RaftStore};
 use barque_upgrade::rpc::{self, UpgradeService};
-use barque_upgrade::{Action, Upgrader};
+use barque_upgrade::{Action, TrialState, Upgrader};
 use bytes::Bytes;
 use reqwest::StatusCode;
 use serde_json::{Value, json};
@@ -75,11 +75,21 @@ impl UpgradePaths {
         if action.is_notable() {
             tracing::info!(user = %user.name, %kind, name = ?name, %action, "upgrade step requested");
         }
+        // Every version of the command asks for the log once, after a failed trial.
+        let has_failed = matches!(action, Action::Log);
         let report = if kind == "nodes" {
             call(self.nodes.channel(&name).await?, &action, body.0).await?
         } else {
             self.on_member(&name, action, body.0).await?
         };
+        if has_failed
+            && let Ok(TrialState::RolledBack(reason)) = serde_json::from_value(report["trial"]["state"].clone())
+        {
+            let text = format!("the upgrade of {} {name} was rolled back: {reason}", kind.trim_end_matches('s'));
+            if let Err(error) = self.operations.report_rollback(&text).await {
+                tracing::warn!(%error, "cannot record the rollback of an upgrade");
+            }
+        }
         Ok(OwnAnswer::Json(StatusCode::OK, report))
     }
 

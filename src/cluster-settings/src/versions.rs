@@ -50,6 +50,12 @@ pub fn read_settings(snapshot: &Snapshot) -> Result<Option<ClusterSettings>, Dec
     Ok(latest(snapshot)?.map(|version| version.settings))
 }
 
+/// Whether the leader made a version to undo the one before it.
+pub fn is_undo(snapshot: &Snapshot, version: &Version) -> Result<bool, DecodeError> {
+    let before = name(version.version.saturating_sub(1));
+    Ok(version.user == AUTHOR && TABLE.get(snapshot, &before)?.is_some_and(|it| it.unconfirmed))
+}
+
 /// The version that would follow the latest one.
 pub fn next(
     snapshot: &Snapshot,

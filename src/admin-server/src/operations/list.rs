@@ -30,6 +30,9 @@ pub(super) struct Entry {
     pub progress: String,
     /// It stays until the next of its kind, so that its command stops instead of reporting success.
     pub is_cancelled: bool,
+    /// The service that an upgrade has rolled back, and why. The timeline records this line when it appears.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<String>,
 }
 
 impl Entry {

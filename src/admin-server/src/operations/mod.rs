@@ -31,7 +31,8 @@ fn contended() -> StatusError {
 /// A line for the timeline about a change of the record; `None` for mere progress.
 pub(crate) fn describe(event: &Event) -> Result<Option<String>, DecodeError> {
     let running = event.previous.as_deref().map(|old| ENTRIES.decode(old)).transpose()?.filter(|old| !old.is_cancelled);
-    let Entry { kind, subject, user, requested_at, progress, is_cancelled, .. } = ENTRIES.decode(&event.record)?;
+    let Entry { kind, subject, user, requested_at, progress, is_cancelled, rollback, .. } =
+        ENTRIES.decode(&event.record)?;
     let what = match kind {
         Kind::Replacement => format!("{kind} of {subject}"),
         Kind::CaRotation if !is_cancelled => format!("{kind} step"),
@@ -41,6 +42,7 @@ pub(crate) fn describe(event: &Event) -> Result<Option<String>, DecodeError> {
         None => (!is_cancelled).then(|| format!("{what} begun by {user}: {progress}")),
         Some(_) if is_cancelled => Some(format!("{what} cancelled by {user}")),
         Some(_) if event.kind == EventKind::Deleted => Some(format!("{what} by {user} ended")),
+        Some(old) if rollback.is_some() && old.rollback != rollback => rollback,
         Some(old) => (old.requested_at != requested_at).then(|| format!("{what} resumed by {user}: {progress}")),
     })
 }
@@ -135,6 +137,7 @@ impl Operations {
             updated: format_time(self.world.now()),
             progress: bounded(progress),
             is_cancelled: false,
+            rollback: None,
         };
         ENTRIES.put(&Entry::name(kind, subject), &entry)
     }
@@ -159,6 +162,14 @@ impl Operations {
             let entry = Entry { progress, updated: format_time(self.world.now()), ..entry };
             let _ = self.commit(vec![ENTRIES.unchanged(&snapshot, &name)], vec![ENTRIES.put(&name, &entry)]).await;
         }
+    }
+
+    /// Records that a service has returned to its old binary, if the upgrade has a record.
+    pub(crate) async fn report_rollback(&self, text: &str) -> Result<(), StatusError> {
+        let (snapshot, name) = (self.store.view().snapshot(), Entry::name(Kind::Upgrade, ""));
+        let Some(entry) = Self::entry(&snapshot, Kind::Upgrade)? else { return Ok(()) };
+        let entry = Entry { rollback: Some(bounded(text)), ..entry };
+        self.commit(vec![ENTRIES.unchanged(&snapshot, &name)], vec![ENTRIES.put(&name, &entry)]).await
     }
 
     /// Ends it, in one transaction with `ops`.

@@ -8,7 +8,7 @@ use barque_admin::timeline::{Entry, Kind};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_store::Revision;
 
-use super::changes::Fact;
+use super::fact::Fact;
 
 const MAX_ENTRIES: usize = 100;
 /// A node's further entries of a day use the teams' budget: a workload that is bound to a tainted node is evicted
@@ -30,13 +30,15 @@ impl Batch {
     pub fn of(pending: &[Pending], mut failovers: HashMap<String, usize>) -> Self {
         let (mut entries, mut facts) = (Vec::new(), 0);
         let mut departures: BTreeMap<(&str, &str), (Timestamp, Vec<String>)> = BTreeMap::new();
+        let mut preempted: Option<(Timestamp, Vec<String>)> = None;
         for (_, time, fact) in pending {
-            if entries.len() + departures.len() == MAX_ENTRIES {
+            if entries.len() + departures.len() + usize::from(preempted.is_some()) == MAX_ENTRIES {
                 break;
             }
             facts += 1;
             match fact {
                 Fact::Single(kind, severity, text) => entries.push(Entry::new(*time, *kind, *severity, text)),
+                Fact::Preemption(pod) => preempted.get_or_insert((*time, Vec::new())).1.push(pod.clone()),
                 Fact::Departure { node, what, items } => {
                     let (_, all) = departures.entry((node.as_str(), what.as_str())).or_insert((*time, Vec::new()));
                     all.extend_from_slice(items);
@@ -49,6 +51,10 @@ impl Batch {
             let kind = if *count > FAILOVERS_PER_NODE { Kind::Application } else { Kind::Failover };
             let text = format!("node {node}: {what}: {}", abridged(items));
             entries.push(Entry::new(time, kind, Severity::Warning, text));
+        }
+        if let Some((time, pods)) = preempted {
+            let text = format!("Pods were preempted for ones of higher priority: {}", abridged(pods));
+            entries.push(Entry::new(time, Kind::Application, Severity::Info, text));
         }
         Self { entries, facts, failovers }
     }

@@ -1,40 +1,46 @@
 //! What a change in the store means for the timeline. No I/O.
 //!
 //! The sources are internal records, volumes and statuses, which teams cannot write. Events are no source: teams can.
+//! They can also write the marks of a move, so those entries use their budget.
 
-use barque_admin::findings::Severity::{self, Info, Warning};
+use barque_admin::findings::Severity::{Info, Warning};
 use barque_admin::timeline::Kind;
-use barque_api::k8s_openapi::api::core::v1::Service;
 use barque_api::volume_move::{self, MOVE, Move};
 use barque_apiserver::pipeline::releases::{Phase, RELEASES, Release};
-use barque_cluster_settings::versions::{VERSIONS, Version};
-use barque_master::vip::HOLDERS;
-use barque_network::balancer::{Holder, VIRTUAL_IP};
+use barque_cluster_settings::versions::{self, VERSIONS, Version};
 use barque_runtime::fencing::{LEASES, Lease};
-use barque_store::tables::{DecodeError, MEMBERS, Stage, Table, registry};
-use barque_store::{Event, EventKind, MasterId, Record, Snapshot};
+use barque_store::tables::{MEMBERS, Stage, Table, registry};
+use barque_store::{Event, EventKind, Record, Snapshot};
 
+use super::fact::{Decoded, Fact, mentions};
+use super::{addresses, moves};
 use crate::operations;
 
 const OPERATIONS: &str = registry::OPERATIONS.resource;
 const REGISTER: &str = registry::MEMBERS.resource;
 const ROLLBACKS: &str = registry::WORKLOAD_ROLLBACKS.resource;
 const VIRTUAL_IPS: &str = registry::VIRTUAL_IPS.resource;
+const NAMES: &str = registry::PUBLISHED_NAMES.resource;
+const HOOKS: &str = registry::PUBLISHED_HOOKS.resource;
 const VOLUMES: &str = "persistentvolumes";
 /// The resources that [`fact`] knows.
-pub const SOURCES: &[&str] =
-    &[OPERATIONS, VERSIONS, REGISTER, VOLUMES, RELEASES, ROLLBACKS, VIRTUAL_IPS, LEASES, "services", "pods"];
-
-/// Something to record.
-#[derive(Debug, PartialEq)]
-pub enum Fact {
-    /// An entry of its own.
-    Single(Kind, Severity, String),
-    /// Pods or addresses have left a node. Those with the same node and `what` share an entry.
-    Departure { node: String, what: String, items: Vec<String> },
-}
-
-type Decoded = Result<Option<Fact>, DecodeError>;
+pub const SOURCES: &[&str] = &[
+    OPERATIONS,
+    VERSIONS,
+    REGISTER,
+    VOLUMES,
+    RELEASES,
+    ROLLBACKS,
+    VIRTUAL_IPS,
+    NAMES,
+    HOOKS,
+    LEASES,
+    "endpoints",
+    "services",
+    "pods",
+    "replicasets.apps",
+    "replicationcontrollers",
+];
 
 fn operation(text: String) -> Fact {
     Fact::Single(Kind::Operation, Info, text)
@@ -45,31 +51,35 @@ pub fn fact(event: &Event, snapshot: &Snapshot) -> Option<Fact> {
     let (old, new) = (event.previous.as_deref(), &*event.record);
     let decoded = match &*new.key().resource {
         OPERATIONS => operations::describe(event).map(|text| text.map(operation)),
+        "pods" if event.kind == EventKind::Deleted => Ok(moves::undone(new)),
         _ if event.kind == EventKind::Deleted => Ok(None),
-        VERSIONS if old.is_none() => settings(new),
+        VERSIONS if old.is_none() => settings(new, snapshot),
         REGISTER => member(old, new),
         VOLUMES => Ok(volume(old?, new)),
         RELEASES => release(old, new),
         ROLLBACKS => Ok(rollback(old?, new)),
-        VIRTUAL_IPS => api_address(old?, new, snapshot),
+        VIRTUAL_IPS => addresses::api_address(old?, new, snapshot),
+        NAMES | HOOKS => Ok(addresses::publication(old?, new)),
+        "endpoints" => Ok(addresses::api_endpoints(old?, new)),
         LEASES => fencing(old, new),
-        "services" => Ok(service_address(old?, new)),
-        "pods" => Ok(eviction(old?, new)),
+        "services" => Ok(addresses::service(old?, new, snapshot)),
+        "pods" => {
+            Ok(old.map_or_else(|| moves::begun(new), |old| eviction(old, new).or_else(|| moves::ended(old, new))))
+        }
+        "replicasets.apps" | "replicationcontrollers" => Ok(moves::failed(old?, new)),
         _ => Ok(None),
     };
     decoded.unwrap_or_else(|error| Some(Fact::Single(Kind::Problem, Warning, error.to_string())))
 }
 
-/// Spares nearly all objects their decoding.
-fn mentions(record: &Record, word: &str) -> bool {
-    std::str::from_utf8(record.bytes()).is_ok_and(|json| json.contains(word))
-}
-
 /// Values are left out, and so is the note, which may quote them.
-fn settings(new: &Record) -> Decoded {
-    let Version { version, user, changed, .. } = Table::<Version>::new(registry::SETTINGS).decode(new)?;
+fn settings(new: &Record, snapshot: &Snapshot) -> Decoded {
+    let new = Table::<Version>::new(registry::SETTINGS).decode(new)?;
+    let why =
+        if versions::is_undo(snapshot, &new)? { ", to undo a change that its author did not confirm" } else { "" };
+    let Version { version, user, changed, .. } = new;
     let options = if changed.is_empty() { "no option".to_owned() } else { changed.join(", ") };
-    Ok(Some(operation(format!("settings version {version} by {user} changed {options}"))))
+    Ok(Some(operation(format!("settings version {version} by {user} changed {options}{why}"))))
 }
 
 fn member(old: Option<&Record>, new: &Record) -> Decoded {
@@ -118,16 +128,6 @@ fn rollback(old: &Record, new: &Record) -> Option<Fact> {
     (!new.is_empty() && new != old).then_some(Fact::Single(Kind::Release, Warning, new))
 }
 
-fn api_address(old: &Record, new: &Record, snapshot: &Snapshot) -> Decoded {
-    let (from, to) = (HOLDERS.decode(old)?.id, HOLDERS.decode(new)?.id);
-    let name = |id: MasterId| {
-        let id = id.to_string();
-        MEMBERS.get(snapshot, &id).map(|member| member.map_or(id, |member| member.name))
-    };
-    let text = format!("the API's virtual IP {} moved from {} to {}", new.key().object, name(from)?, name(to)?);
-    Ok((from != to).then_some(Fact::Single(Kind::Failover, Warning, text)))
-}
-
 fn fencing(old: Option<&Record>, new: &Record) -> Decoded {
     let (before, lease) = (old.map(Lease::decode).transpose()?, Lease::decode(new)?);
     let fenced = lease.fenced.iter().filter(|pod| before.as_ref().is_none_or(|it| !it.fenced.contains(*pod)));
@@ -136,36 +136,30 @@ fn fencing(old: Option<&Record>, new: &Record) -> Decoded {
     Ok((!items.is_empty()).then_some(Fact::Departure { node, what, items }))
 }
 
-fn service_address(old: &Record, new: &Record) -> Option<Fact> {
-    let holder = |record: &Record| {
-        let service = mentions(record, VIRTUAL_IP).then(|| record.typed_once::<Service>())?.ok()?;
-        Holder::of(&service).map(|holder| holder.node)
-    };
-    let (node, to) = (holder(old)?, holder(new)?);
-    let (what, items) = ("LoadBalancer addresses moved".to_owned(), vec![format!("{} to {to}", new.key().object)]);
-    (node != to).then_some(Fact::Departure { node, what, items })
-}
-
-/// Why a Pod must leave its node, if the node is the cause. Drains and preemptions are not failovers.
-fn eviction_cause(pod: &Record) -> Option<String> {
+/// The reason and message of a Pod's condition `DisruptionTarget`, unless a drain has set it.
+fn disruption(pod: &Record) -> Option<[String; 2]> {
     const CONDITION: &str = "DisruptionTarget";
     if !mentions(pod, CONDITION) {
         return None;
     }
     let conditions = pod.field(&["status", "conditions"])?;
     let condition = conditions.as_array()?.iter().find(|it| it["type"] == CONDITION && it["status"] == "True")?;
-    let cause = match condition["reason"].as_str()? {
-        "DeletionByTaintManager" => "the node is down, or has a NoExecute taint",
-        "DeletionByPodGC" => "the node no longer exists",
-        // Further sentences are about the single Pod.
-        "NodeUnfit" | "TerminationByKubelet" => condition["message"].as_str()?.split(". ").next()?,
-        _ => return None,
-    };
-    Some(cause.trim_end_matches('.').to_owned())
+    let fields = ["reason", "message"].map(|field| condition[field].as_str().unwrap_or_default().to_owned());
+    (fields[0] != "EvictionByEvictionAPI").then_some(fields)
 }
 
 fn eviction(old: &Record, new: &Record) -> Option<Fact> {
-    let cause = eviction_cause(new).filter(|_| eviction_cause(old).is_none())?;
-    let (node, items) = (new.text(&["spec", "nodeName"]), vec![new.key().object.to_string()]);
-    Some(Fact::Departure { node, what: format!("Pods were evicted ({cause})"), items })
+    let [reason, message] = disruption(new).filter(|_| disruption(old).is_none())?;
+    let pod = new.key().object.to_string();
+    let cause = match reason.as_str() {
+        "DeletionByTaintManager" => "the node is down, or has a NoExecute taint",
+        "DeletionByDeviceTaintManager" => "a device has a NoExecute taint",
+        "DeletionByPodGC" => "the node no longer exists",
+        // Further sentences are about the single Pod.
+        "NodeUnfit" | "TerminationByKubelet" => message.split(". ").next()?.trim_end_matches('.'),
+        "PreemptionByScheduler" => return Some(Fact::Preemption(pod)),
+        _ => return None,
+    };
+    let node = new.text(&["spec", "nodeName"]);
+    Some(Fact::Departure { node, what: format!("Pods were evicted ({cause})"), items: vec![pod] })
 }

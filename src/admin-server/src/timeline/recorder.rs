@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::batch::{Batch, Pending};
-use super::changes::{Fact, SOURCES, fact};
+use super::changes::{SOURCES, fact};
+use super::fact::Fact;
 
 pub const CURSORS: Table<Cursor> = Table::new(registry::TIMELINE_CURSORS);
 const CURSOR: &str = "changes";
@@ -161,7 +162,7 @@ impl Loop for Recorder {
             return Ok(());
         }
         pass.again_after(Self::REST);
-        let has_departures = progress.pending.iter().any(|(.., fact)| matches!(fact, Fact::Departure { .. }));
+        let has_departures = progress.pending.iter().any(|(.., fact)| !matches!(fact, Fact::Single(..)));
         if has_departures && self.lingers_since.get_or_insert_with(Instant::now).elapsed() < LINGER {
             return Ok(());
         }

@@ -3,6 +3,7 @@ use std::collections::HashMap;
 use barque_admin::timeline::Kind;
 use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_cluster_settings::versions::Version;
 use barque_store::tables::{Schema, Table, registry};
 use barque_store::{Draft, Key, Limits, Op, Replica, RequestId, Term, Txn};
 use serde_json::{Value, json};
@@ -190,5 +191,88 @@ fn fencing_and_moved_addresses_are_failovers() {
                                "lastTransitionTime": "2027-01-01T00:00:00Z"});
         object("services", "web", json!({"status": {"conditions": [condition]}}))
     };
-    check(["n1", "n2"].map(service).into(), &["node n1: LoadBalancer addresses moved: shop/web to n2"]);
+    check(
+        ["n1", "n2"].map(service).into(),
+        &["node n1: LoadBalancer addresses moved: shop/web to n2 (the node is down, or no longer eligible)"],
+    );
+}
+
+#[test]
+fn a_withdrawn_address_is_recorded_with_its_reason() {
+    let put = |key: Key, mut value: Value| {
+        value["metadata"] = json!({"name": &*key.object.name, "uid": "u"});
+        Op::Put(key, Draft::encode(&Object::from_value(value).unwrap()))
+    };
+    let node = |ready: &str| {
+        let status = json!({"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}],
+                            "conditions": [{"type": "Ready", "status": ready}]});
+        put(Key::new("nodes", "", "n1"), json!({"status": status}))
+    };
+    let ips = ["192.0.2.1", "192.0.2.2"];
+    let [old, new] = ips.map(|ip| {
+        let status = json!({"conditions": [{"reason": barque_network::balancer::NODE_ADDRESSES}],
+                            "loadBalancer": {"ingress": [{"ip": ip}]}});
+        object("services", "web", json!({"status": status}))
+    });
+    check(vec![node("True"), old.clone(), new.clone()], &[]);
+    check(
+        vec![node("Unknown"), old, new],
+        &["node n1: LoadBalancer addresses were withdrawn (Ready is Unknown): shop/web"],
+    );
+
+    let endpoints = ips.map(|ip| {
+        let subsets = json!([{"addresses": [{"ip": ip}], "ports": [{"port": 6443}]}]);
+        put(Key::new("endpoints", "default", "kubernetes"), json!({"subsets": subsets}))
+    });
+    check(
+        endpoints.into(),
+        &["the API was withdrawn where a master is unfit or does not respond: 192.0.2.1 port 6443"],
+    );
+    let name =
+        |ip: &str| record(registry::PUBLISHED_NAMES, "a", json!({"subject": {"kind": "api"}, "addresses": [ip]}));
+    check(
+        ips.map(name).into(),
+        &["the API is no longer published at 192.0.2.1, where no live machine is listed for it"],
+    );
+}
+
+#[test]
+fn moves_and_preemptions_are_recorded() {
+    let marks = json!({"metadata": {"labels": {"barque.dev/replaces": "u"},
+                                    "annotations": {"barque.dev/move-to": "n2", "barque.dev/move-cause": "stuck"}}});
+    let extra = || object("pods", "a", marks.clone());
+    let [began, ended, undone] = ["began: the old Pod cannot start", "ended", "was undone"]
+        .map(|what| format!("the move of a replica to n2, as Pod shop/a, {what}"));
+    check(vec![extra(), object("pods", "a", json!({}))], &[&began, &ended]);
+    check(vec![extra(), Op::Delete(Key::new("pods", "shop", "a"))], &[&began, &undone]);
+    let sets = [json!({}), json!({"metadata": {"annotations": {"barque.dev/failed-move": "it crashed"}}})];
+    check(
+        sets.map(|set| object("replicasets.apps", "web", set)).into(),
+        &["the working Pods of shop/web are no longer moved: it crashed"],
+    );
+
+    let victims = ["a", "b"].map(|name| disrupted(name, "n1", "PreemptionByScheduler"));
+    check(victims.concat(), &["Pods were preempted for ones of higher priority: shop/a, shop/b"]);
+}
+
+#[test]
+fn rollbacks_of_upgrades_and_settings_are_recorded_with_their_reasons() {
+    let failed = json!({"kind": "upgrade", "subject": "", "user": "ann", "requestedAt": 1, "updated": "",
+                        "progress": "", "isCancelled": false, "rollback": "it exited"});
+    check(
+        vec![operation("upgrade", "ann", 1, false), record(registry::OPERATIONS, "upgrade", failed)],
+        &["upgrade begun by ann: staging", "it exited"],
+    );
+
+    let versions = [(1, "ann"), (2, "barque")].map(|(version, user)| {
+        let value = Version { version, user: user.to_owned(), unconfirmed: version == 1, ..Version::default() };
+        record(registry::SETTINGS, &format!("{version:020}"), json!(value))
+    });
+    check(
+        versions.into(),
+        &[
+            "settings version 1 by ann changed no option",
+            "settings version 2 by barque changed no option, to undo a change that its author did not confirm",
+        ],
+    );
 }
