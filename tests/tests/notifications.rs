@@ -72,7 +72,9 @@ async fn a_dead_master_and_a_lost_quorum_are_sent_once_and_the_outage_has_its_le
     cluster.kill(&first).await;
     let down = format!("MasterDown {};", first.name);
     receiver.hears(&format!("firing {down}")).await;
-    await_entry(&cluster, &format!("{} does not respond", first.name)).await;
+    let silent = format!("{} does not respond", first.name);
+    let shown = await_entry(&cluster, &silent).await;
+    assert!(shown.lines().any(|line| line.contains(&silent) && line.contains(" open ")), "{shown}");
     barque(&cluster, "cluster status --check").await.unwrap_err();
 
     let second = cluster.leader().await;

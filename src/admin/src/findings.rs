@@ -122,6 +122,13 @@ pub struct Finding {
     /// It is not in `problems`, and so does not fail `status --check`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub advisory: bool,
+    /// Stable names of what else it covers, such as workloads, but never Pods. A further one is reported again.
+    /// Only the master that made the finding has them.
+    #[serde(skip)]
+    pub affected: Vec<String>,
+    /// A drain explains it. Only the findings that the leader records have this mark.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub planned: bool,
 }
 
 /// Nodes, users and other servers write parts of the texts, which end up on a terminal.
@@ -146,6 +153,8 @@ impl Finding {
             objects: Vec::new(),
             impact: String::new(),
             advisory: false,
+            affected: Vec::new(),
+            planned: false,
         }
     }
 
@@ -162,6 +171,11 @@ impl Finding {
     /// Sets the objects.
     pub fn shared_by(self, objects: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         Self { objects: objects.into_iter().map(one_line).collect(), ..self }
+    }
+
+    /// Sets what is affected.
+    pub fn affecting(self, names: impl IntoIterator<Item = String>) -> Self {
+        Self { affected: names.into_iter().collect(), ..self }
     }
 
     /// Sets the start, where the check knows it.

@@ -55,6 +55,12 @@ pub struct Entry {
     /// The length of an outage, or of a problem that has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
+    /// The key of the finding that began or changed. Leaders of 0.4.0 record none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub finding: String,
+    /// That finding has not ended yet. This is set when the entry is read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
 }
 
 impl Entry {
@@ -66,6 +72,8 @@ impl Entry {
             severity,
             text: text.as_ref().replace(char::is_control, " "),
             seconds: None,
+            finding: String::new(),
+            open: false,
         }
     }
 }

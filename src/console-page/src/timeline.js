@@ -27,9 +27,9 @@ async function load(hours, until) {
   return { entries: entries.reverse(), warnings, start, end };
 }
 
-const row = ({ time, kind, severity, text, seconds }) => [
+const row = ({ time, kind, severity, text, seconds, open }) => [
   h("time", { title: time }, dateTime(time)), severityBadge({ severity }), kind, h("div", { class: "prose" }, text),
-  Number.isFinite(seconds) && h("time", { class: kind === "outage" && "bad" }, elapsed(seconds * 1_000)),
+  open ? h("span", { class: "warn" }, "open") : Number.isFinite(seconds) && h("time", { class: kind === "outage" && "bad" }, elapsed(seconds * 1_000)),
 ];
 
 function entryTable(state, { entries, start, end }) {

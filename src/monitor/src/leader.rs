@@ -11,6 +11,7 @@ use barque_admin::findings::{Area, Finding, Health, Severity};
 use barque_admin::notifications::Gap;
 use barque_admin::timeline::{Entry, Kind};
 use barque_api::StatusError;
+use barque_notify::{Message, Receiver, SendError};
 use barque_raft::{Member, MemberRole, majority};
 use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 use futures::StreamExt as _;
@@ -21,8 +22,8 @@ use tracing::{debug, info, warn};
 
 use crate::quorum::QuorumWatch;
 use crate::records::{self, State};
-use crate::sender::RETRY;
-use crate::tracker::{Now, Tracker};
+use crate::sender::{RETRY, Sender};
+use crate::tracker::{Now, Step, Tracker};
 use crate::{mute, outages};
 
 const PERIOD: Duration = Duration::from_secs(15);
@@ -32,6 +33,8 @@ const SHORT_PERIOD: Duration = Duration::from_secs(5);
 const PERIOD_PER_POD: Duration = Duration::from_micros(300);
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a message waits for the store.
+const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The next pass sends it, which makes it about a minute.
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(50);
 /// How long the other masters get to tell their side of an outage.
@@ -74,6 +77,14 @@ impl Duty for Monitor {
         sleep(SHORT_PERIOD).await;
         drive(Evaluations::resume(self, &context), &context).await;
     }
+}
+
+async fn attempt<'a>(
+    sender: &Sender,
+    receiver: &'a Receiver,
+    (message, step): (Message, Option<Step>),
+) -> (&'a Receiver, Option<Step>, Result<(), SendError>) {
+    (receiver, step, sender.send(receiver, "", message).await)
 }
 
 struct Evaluations<'a> {
@@ -197,17 +208,33 @@ impl<'a> Evaluations<'a> {
         }
     }
 
+    fn next_message(&mut self, receiver: &Receiver, context: &DutyContext) -> Option<(Message, Option<Step>)> {
+        let wants = |severity, is_application| receiver.wants(severity, is_application);
+        if receiver.is_webhook() {
+            let (message, step) = self.tracker.next_alert(receiver.name(), wants, context.world.now())?;
+            Some((message, Some(step)))
+        } else {
+            Some((self.tracker.message(receiver.name(), wants)?, None))
+        }
+    }
+
+    /// Requests that do not fit into a short period wait for the next pass.
     async fn send(&mut self, context: &DutyContext) {
         let (sender, mut attempts) = (&self.monitor.watch.sender, FuturesUnordered::new());
         for receiver in sender.receivers().all() {
             let name = receiver.name();
-            match self.tracker.message(name, |severity, is_application| receiver.wants(severity, is_application)) {
+            match self.next_message(receiver, context) {
                 Some(_) if self.retries.get(name).is_some_and(|(at, _)| *at > Instant::now()) => {}
-                Some(message) => attempts.push(async move { (receiver, sender.send(receiver, "", message).await) }),
+                Some(next) => attempts.push(attempt(sender, receiver, next)),
                 None => self.forget_failure(name),
             }
         }
-        while let Some((receiver, result)) = attempts.next().await {
+        if !attempts.is_empty() {
+            // The next leader must resolve what this one is about to fire.
+            let _ = timeout(SAVE_TIMEOUT, self.save(context)).await;
+        }
+        let began = Instant::now();
+        while let Some((receiver, step, result)) = attempts.next().await {
             let name = receiver.name();
             if let Err(error) = result {
                 let delay = RETRY.next(self.retries.get(name).map_or(Duration::ZERO, |(_, delay)| *delay));
@@ -216,9 +243,19 @@ impl<'a> Evaluations<'a> {
                 continue;
             }
             self.forget_failure(name);
-            self.tracker.mark_sent(name, |severity, is_application| receiver.wants(severity, is_application));
+            match step {
+                Some(step) => self.tracker.mark_alert_sent(name, &step),
+                None => {
+                    self.tracker.mark_sent(name, |severity, is_application| receiver.wants(severity, is_application))
+                }
+            }
+            if began.elapsed() < SHORT_PERIOD
+                && let Some(next) = self.next_message(receiver, context)
+            {
+                attempts.push(attempt(sender, receiver, next));
+            }
             // At once, so that the next leader does not repeat it, but without starving the other attempts.
-            let _ = timeout(Duration::from_millis(500), self.save(context)).await;
+            let _ = timeout(SAVE_TIMEOUT, self.save(context)).await;
         }
         self.tracker.retain_closed(|incident| {
             sender.receivers().all().iter().any(|receiver| {

@@ -20,4 +20,4 @@ pub use leader::{Checks, duty};
 pub use mute::set_mute;
 pub use quorum::{PreviousRun, QuorumWatch};
 pub use sender::Sender;
-pub use status::{add_notifications, add_start_times};
+pub use status::{add_notifications, add_start_times, is_open, mark_open};

@@ -1,6 +1,7 @@
-//! The monitor's part in the cluster's status. No I/O.
+//! The monitor's part in the cluster's status and timeline. No I/O.
 
 use barque_admin::findings::{Area, Finding, Health, Severity};
+use barque_admin::timeline::Timeline;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
 use barque_notify::Receivers;
@@ -56,5 +57,63 @@ pub fn add_start_times(health: &mut Health, snapshot: &Snapshot, lost: Option<Ti
         let stored = records::open_incident(snapshot, finding).ok().flatten().and_then(|it| it.finding.since);
         let fallback = lost.filter(|_| finding.area == Area::Masters).unwrap_or(now);
         finding.since = stored.or(finding.since.take()).or_else(|| Some(format_time(fallback)));
+    }
+}
+
+/// Whether the leader has stored the finding, and not its end. A record that cannot be decoded does not count.
+pub fn is_open(snapshot: &Snapshot, finding: &Finding) -> bool {
+    matches!(records::open_incident(snapshot, finding), Ok(Some(_)))
+}
+
+/// Marks the entries of the problems that have not ended, and warns of those that have none after `since`.
+pub fn mark_open(timeline: &mut Timeline, snapshot: &Snapshot, since: Timestamp) {
+    let mut earlier = 0;
+    for incident in records::incidents(snapshot).filter(|it| it.ended.is_none() && it.is_recorded) {
+        let (key, start, mut is_shown) = (incident.finding.key(), incident.start(), false);
+        for entry in &mut timeline.entries {
+            // A leader of 0.4.0 recorded the incident's text without its key.
+            let is_own =
+                entry.finding == key || (entry.finding.is_empty() && entry.text.starts_with(&incident.finding.problem));
+            if is_own && entry.time.parse::<Timestamp>().ok() >= start {
+                (entry.open, is_shown) = (true, true);
+            }
+        }
+        earlier += usize::from(!is_shown && start < Some(since));
+    }
+    if earlier > 0 {
+        timeline
+            .warnings
+            .push(format!("open problems from before this period: {earlier}; see `barque cluster status`"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::incident::Incident;
+
+    #[test]
+    fn only_the_entries_since_a_problems_last_start_are_open() {
+        let (mut snapshot, at) = (Snapshot::default(), |second| Timestamp::from_second(second).unwrap());
+        let finding = Finding::new(Area::Nodes, "a is down", "").began(Some(at(100)));
+        let incident = Incident { is_recorded: true, ..Incident::new(finding, false) };
+        for op in records::changes(&snapshot, std::iter::once(&incident), &records::State::default()).1 {
+            snapshot.stage(&op);
+        }
+        assert!(is_open(&snapshot, &incident.finding));
+
+        let (mut timeline, mut keyless) = (Timeline::default(), incident.entry(at(100)));
+        keyless.finding.clear();
+        timeline.entries.extend([
+            incident.entry(at(0)),
+            incident.closing_entry(at(50)),
+            keyless,
+            incident.entry(at(150)),
+        ]);
+        mark_open(&mut timeline, &snapshot, at(0));
+        assert_eq!(timeline.entries.iter().map(|it| it.open).collect::<Vec<_>>(), [false, false, true, true]);
+        timeline.entries.clear();
+        mark_open(&mut timeline, &snapshot, at(200));
+        assert_eq!(timeline.warnings, ["open problems from before this period: 1; see `barque cluster status`"]);
     }
 }

@@ -37,33 +37,43 @@ pub fn payload(message: &Message, receiver: &str, now: Timestamp) -> Value {
     let Message { cluster, group, opened, ongoing, .. } = message;
     let mut all = message.changes();
     all.extend(ongoing.iter().map(|finding| (finding, None)));
-    let alerts: Vec<_> = all.iter().take(MAX_ALERTS).map(|(finding, end)| alert(cluster, finding, *end, now)).collect();
+    let alerts: Vec<_> = all.iter().take(MAX_ALERTS).map(|(finding, end)| alert(message, finding, *end, now)).collect();
+    let common_labels = common(alerts.iter().map(|alert| &alert.labels));
+    let group_labels =
+        if message.escalation.is_some() { common_labels.clone() } else { Labels::from([("cluster", cluster.clone())]) };
     json!({
         "version": "4",
-        "groupKey": format!("{{}}/{{group={group:?}}}:{{cluster={cluster:?}}}"),
+        "groupKey": format!("{{}}/{{group={group:?}}}:{}", label_set(&group_labels)),
         "truncatedAlerts": all.len() - alerts.len(),
         "status": if opened.is_empty() && ongoing.is_empty() { "resolved" } else { "firing" },
         "receiver": receiver,
-        "groupLabels": {"cluster": cluster},
-        "commonLabels": common(alerts.iter().map(|alert| &alert.labels)),
+        "groupLabels": group_labels,
+        "commonLabels": common_labels,
         "commonAnnotations": common(alerts.iter().map(|alert| &alert.annotations)),
         "externalURL": "",
         "alerts": alerts,
     })
 }
 
-fn alert(cluster: &str, finding: &Finding, end: Option<Timestamp>, now: Timestamp) -> Alert {
-    let digest = Sha256::digest(format!("{cluster}/{}", finding.key()));
+fn alert(message: &Message, finding: &Finding, end: Option<Timestamp>, now: Timestamp) -> Alert {
+    let escalation = message.escalation.filter(|count| *count > 0).map(|count| count.to_string()).unwrap_or_default();
+    let identity = labels(&[
+        ("cluster", message.cluster.as_str()),
+        ("alertname", finding.code.as_str()),
+        ("severity", finding.severity.to_string().as_str()),
+        ("area", finding.area.name().as_str()),
+        ("subject", finding.subject.as_str()),
+        ("escalation", escalation.as_str()),
+    ]);
+    let digest = Sha256::digest(match message.escalation {
+        Some(_) => label_set(&identity),
+        // A master of 0.4.0 may have fired it.
+        None => format!("{}/{}", message.cluster, finding.key()),
+    });
     let impact = if finding.impact.is_empty() { String::new() } else { format!("Impact: {}. ", finding.impact) };
     Alert {
         status: if end.is_some() { "resolved" } else { "firing" },
-        labels: labels(&[
-            ("cluster", cluster),
-            ("alertname", finding.code.as_str()),
-            ("severity", finding.severity.to_string().as_str()),
-            ("area", finding.area.name().as_str()),
-            ("subject", finding.subject.as_str()),
-        ]),
+        labels: identity,
         annotations: labels(&[
             ("summary", finding.problem.as_str()),
             ("description", format!("{impact}Remedy: {}", finding.remedy).as_str()),
@@ -73,6 +83,12 @@ fn alert(cluster: &str, finding: &Finding, end: Option<Timestamp>, now: Timestam
         generator_url: "",
         fingerprint: barque_api::hex::encode(&digest[..8]),
     }
+}
+
+/// As in `{a="1", b="2"}`.
+fn label_set(labels: &Labels) -> String {
+    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+    format!("{{{}}}", pairs.join(", "))
 }
 
 /// As in Prometheus, an empty label is absent.

@@ -13,6 +13,8 @@ pub struct Message {
     pub cluster: String,
     /// Part of a webhook's `groupKey`.
     pub group: String,
+    /// Set if the message has one finding, which is a webhook's group by itself: how often it has got worse.
+    pub escalation: Option<u32>,
     /// Not sent before.
     pub opened: Vec<Finding>,
     /// Sent before. Texts only count them.

@@ -127,6 +127,11 @@ impl Receiver {
         &self.name
     }
 
+    /// Whether it gets Alertmanager's payload, and so tells problems apart by their keys.
+    pub fn is_webhook(&self) -> bool {
+        matches!(self.channel, Channel::Webhook(_))
+    }
+
     /// Whether it takes such a finding.
     pub fn wants(&self, severity: Severity, is_application: bool) -> bool {
         severity >= self.min_severity && (self.applications || !is_application)

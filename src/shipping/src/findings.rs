@@ -103,6 +103,7 @@ fn lacks_copies(image: &Image, nodes: &Nodes, now: Timestamp) -> bool {
 
 impl Line {
     fn finding(self, trouble: Trouble, namespace: &str) -> Finding {
+        let affected = self.images.clone();
         let [images, workloads, holders, commands] =
             [self.images, self.workloads, self.holders, self.commands].map(abridged);
         let (code, severity, state, remedy) = match trouble {
@@ -125,7 +126,10 @@ impl Line {
         };
         let which = if trouble == Trouble::NoRollback { "earlier images" } else { "shipped images" };
         let problem = format!("{which} of {workloads} in namespace {namespace} are {state}: {images}");
-        Finding::new(Area::Workloads, problem, remedy).coded(code, severity).about(format!("{which} in {namespace}"))
+        Finding::new(Area::Workloads, problem, remedy)
+            .coded(code, severity)
+            .about(format!("{which} in {namespace}"))
+            .affecting(affected)
     }
 }
 

@@ -15,7 +15,7 @@ use barque_runtime::Duty;
 use barque_store::Store as _;
 use futures::future::join_all;
 
-use super::findings::Depth;
+use super::findings::{Depth, excuse_reboots};
 use super::orders::refused;
 use super::{ClusterPaths, FindingsMetric, store_error};
 
@@ -43,7 +43,10 @@ impl ClusterPaths {
 impl Checks for NotificationPaths {
     async fn evaluate(&self) -> Result<Health, StatusError> {
         let status = self.cluster.describe(Some(Depth { reads_bucket: false })).await?;
-        status.health.ok_or_else(|| StatusError::internal("the full status has no findings"))
+        let mut health = status.health.ok_or_else(|| StatusError::internal("the full status has no findings"))?;
+        let (snapshot, now) = (self.cluster.store.view().snapshot(), self.cluster.world.now());
+        excuse_reboots(&mut health, &snapshot, &status.cluster.members, now);
+        Ok(health)
     }
 
     async fn gaps_of(&self, master: &Member) -> Result<Vec<Gap>, StatusError> {

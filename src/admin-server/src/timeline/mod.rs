@@ -53,7 +53,9 @@ impl TimelineService {
         }
         let is_current = self.store.read_barrier(QUORUM_TIMEOUT).await.is_ok();
         let snapshot = self.store.view().snapshot();
+        let since = *period.start();
         let mut timeline = barque_timeline::read(&snapshot, period);
+        barque_monitor::mark_open(&mut timeline, &snapshot, since);
         if !is_current {
             timeline.warnings.push("this master reaches no quorum, so the latest entries may be missing".to_owned());
         }

@@ -17,8 +17,9 @@ const EARLY_WARNINGS: [&str; 8] = [
 ];
 /// The first generation in which early warnings are problems.
 const STRICT_GENERATION: u8 = 5;
-/// The first generation in which an unprotected Ingress is a problem.
-const STRICT_INGRESS_GENERATION: u8 = 6;
+/// Warnings that are problems only from [`LATER_GENERATION`] on.
+const LATER_WARNINGS: [&str; 2] = ["CronJobFailing", "IngressUnprotected"];
+const LATER_GENERATION: u8 = 6;
 
 impl Health {
     /// Marks the findings that are advisory in a cluster of this generation, and puts them last.
@@ -27,10 +28,13 @@ impl Health {
             let code = finding.code.as_str();
             finding.advisory = match finding.severity {
                 Severity::Info => HINTS.contains(&code),
-                Severity::Warning if code == "IngressUnprotected" => generation < STRICT_INGRESS_GENERATION,
+                Severity::Warning if LATER_WARNINGS.contains(&code) => generation < LATER_GENERATION,
                 Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
                 Severity::Critical => false,
             };
+        }
+        for finding in &mut self.applications {
+            finding.advisory = generation < LATER_GENERATION && LATER_WARNINGS.contains(&finding.code.as_str());
         }
         self.findings.sort_by_key(|finding| finding.advisory);
     }

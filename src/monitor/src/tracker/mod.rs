@@ -3,11 +3,12 @@
 //! A finding must last before anybody hears of it, and must stay away before it is resolved, so that restarts
 //! and rollouts are silent.
 
+mod alerts;
 mod masking;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use barque_admin::findings::{Finding, Health, Severity};
@@ -18,8 +19,9 @@ use barque_api::world::format_time;
 use barque_notify::Message;
 use tokio::time::Instant;
 
+pub use self::alerts::Step;
 use self::masking::masks;
-use crate::incident::{Incident, bounded};
+use crate::incident::{Incident, MAX_EXTENT, MAX_OBJECTS, bounded, extent};
 
 const STORE_AFTER: Duration = Duration::from_secs(10);
 /// A shorter finding counts when it has come back twice, each time within this long.
@@ -35,6 +37,8 @@ const FLAP_WINDOW: Duration = Duration::from_hours(1);
 const RESOLVE_FLAPPING_AFTER: Duration = Duration::from_mins(15);
 /// Of open and of closed incidents, for the cluster and for applications each.
 const MAX_INCIDENTS: usize = 200;
+/// Its objects are Pods, which come and go while the problem stays the same.
+const OF_PODS: &str = "FailoverBlocked";
 
 /// Timers are monotonic. The wall clock is for people, and for starts that were seen elsewhere.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +56,8 @@ struct Open {
     /// An earlier leader has seen it, and this one has not.
     is_inherited: bool,
     missing_since: Option<Now>,
-    differs_since: Option<Instant>,
+    /// With how long that kind of change must last.
+    differs_since: Option<(Instant, Duration)>,
 }
 
 impl Open {
@@ -85,8 +90,8 @@ impl Open {
         self.is_waiting() && self.age(now) >= if self.is_urgent() { SEND_AFTER } else { SEND_INFO_AFTER }
     }
 
-    /// Texts hold ages and counts, so only another severity or other objects are a change.
-    fn update(&mut self, mut latest: Finding, now: Now) -> Option<Entry> {
+    /// Texts hold ages and counts, so only another severity or another extent is a change.
+    fn update(&mut self, mut latest: Finding, mut covered: BTreeSet<u32>, now: Now) -> Option<Entry> {
         let (incident, was_missing) = (&mut self.incident, self.missing_since.take().is_some());
         self.is_inherited = false;
         if was_missing && !self.is_stored {
@@ -94,8 +99,13 @@ impl Open {
         }
         let before = &incident.finding;
         let further = latest.objects.iter().filter(|it| !before.objects.contains(it)).count();
-        let is_worse = latest.severity > before.severity || further > 0;
-        let differs = latest.severity != before.severity || latest.objects != before.objects;
+        let is_same = further == 0 && latest.impact == before.impact;
+        let known = incident.extent.get_or_insert_with(|| if is_same { covered.clone() } else { extent(before) });
+        // When an object leaves a truncated list, another one appears in it.
+        let has_grown = !covered.is_subset(known) || (further > 0 && before.objects.len() < MAX_OBJECTS);
+        let is_worse = !latest.planned && (latest.severity > before.severity || has_grown);
+        let looks_different = latest.severity != before.severity || latest.objects != before.objects;
+        let differs = looks_different || covered != *known;
         // Machines that restart one after another are no lasting problem.
         let has_moved_on = further > 0 && further == latest.objects.len();
         let was_normal = before.severity == Severity::Info && latest.severity > Severity::Info;
@@ -115,14 +125,23 @@ impl Open {
         }
         let delay = match is_worse {
             // A workload has had a delay of its own.
-            true if further == 0 && latest.impact != before.impact => Duration::ZERO,
-            false if incident.version > FLAPS => RESOLVE_FLAPPING_AFTER,
+            true if further == 0 && latest.severity > before.severity && latest.impact != before.impact => {
+                Duration::ZERO
+            }
+            // A workload drops out for a while whenever its Pods are replaced.
+            false if incident.version > FLAPS || !looks_different || latest.planned => RESOLVE_FLAPPING_AFTER,
             _ => SEND_AFTER,
         };
-        if incident.version > 0 && now.instant - *self.differs_since.get_or_insert(now.instant) < delay {
+        self.differs_since.take_if(|(_, earlier)| *earlier != delay);
+        if incident.version > 0 && now.instant - self.differs_since.get_or_insert((now.instant, delay)).0 < delay {
             return None;
         }
         self.differs_since = None;
+        // Workloads that take turns are each told once.
+        if is_worse && incident.version > 0 && known.len() < MAX_EXTENT {
+            covered.append(known);
+        }
+        *known = covered;
         incident.finding = latest;
         incident.version += u32::from(is_worse && incident.version > 0);
         incident.is_recorded.then(|| incident.entry(now.time))
@@ -143,17 +162,29 @@ pub struct Tracker {
 fn by_key(health: &Health, now: Timestamp) -> BTreeMap<String, Incident> {
     let mut all: BTreeMap<String, Incident> = BTreeMap::new();
     for (findings, is_application) in [(&health.findings, false), (&health.applications, true)] {
-        for finding in findings {
+        // What is planned adds nothing to a problem that is not.
+        let unplanned: BTreeSet<String> = findings.iter().filter(|it| !it.planned).map(Finding::key).collect();
+        let mut lines = BTreeMap::<String, usize>::new();
+        for finding in findings.iter().filter(|it| !it.planned || !unplanned.contains(&it.key())) {
+            let line = lines.entry(finding.key()).or_default();
+            *line += 1;
             all.entry(finding.key())
                 .and_modify(|Incident { finding: first, .. }| {
                     first.severity = first.severity.max(finding.severity);
                     first.problem = format!("{}; {}", first.problem, finding.problem);
                     first.objects.extend_from_slice(&finding.objects);
+                    first.affected.extend_from_slice(&finding.affected);
+                    // A further line is news even if it names no object.
+                    first.affected.push(format!("line {line}"));
                 })
                 .or_insert_with(|| Incident::new(finding.clone(), is_application));
         }
     }
     for incident in all.values_mut() {
+        if incident.finding.code == OF_PODS {
+            incident.finding.objects.clear();
+        }
+        incident.extent = Some(extent(&incident.finding));
         incident.finding = bounded(&incident.finding);
         incident.finding.since = Some(format_time(incident.start().map_or(now, |start| start.min(now))));
     }
@@ -183,7 +214,7 @@ impl Tracker {
         for (key, latest) in present {
             let peers = self.open.values().filter(|it| it.incident.is_application == latest.is_application).count();
             match self.open.get_mut(&key) {
-                Some(open) => entries.extend(open.update(latest.finding, now)),
+                Some(open) => entries.extend(open.update(latest.finding, latest.extent.unwrap_or_default(), now)),
                 None if peers < MAX_INCIDENTS => drop(self.open.insert(key, Open::new(latest, false, now.instant))),
                 None => {}
             }
@@ -196,7 +227,7 @@ impl Tracker {
         let has_news = self.open.values().any(|it| it.is_due(now) && it.is_urgent() && !it.incident.is_application);
         for open in self.open.values_mut() {
             let is_due = open.is_due(now) || (has_news && open.is_waiting() && open.is_urgent());
-            let is_notable = is_due || (open.is_stored && open.is_urgent());
+            let is_notable = is_due || (open.is_stored && (open.is_urgent() || open.incident.finding.planned));
             open.incident.version += u32::from(is_due && !is_muted);
             if is_notable && !open.incident.is_recorded {
                 open.incident.is_recorded = true;
@@ -241,10 +272,16 @@ impl Tracker {
         entries
     }
 
-    /// Keeps an incident that has ended until it is sent. At the limit, the oldest goes.
-    pub fn add_closed(&mut self, incident: Incident) {
+    /// Keeps an incident that has ended until it is sent. At the limit, the oldest goes, preferably one that
+    /// no webhook has seen fire.
+    pub fn add_closed(&mut self, mut incident: Incident) {
+        if let Some(earlier) = self.closed.remove(&incident.finding.key()) {
+            incident.inherit_alerts(&earlier);
+        }
         let peers = || self.closed.iter().filter(|(_, it)| it.is_application == incident.is_application);
-        let oldest = peers().min_by_key(|(_, it)| it.ended).filter(|_| peers().count() >= MAX_INCIDENTS);
+        let oldest = peers()
+            .min_by_key(|(_, it)| (it.alerts.values().any(|all| !all.is_empty()), it.ended))
+            .filter(|_| peers().count() >= MAX_INCIDENTS);
         if let Some(key) = oldest.map(|(key, _)| key.clone()) {
             self.closed.remove(&key);
         }
@@ -256,7 +293,7 @@ impl Tracker {
         self.open.values().any(|open| {
             let is_new = open.incident.version == 0 && now.instant - open.first_seen < SEND_AFTER;
             let is_ending = open.missing_since.is_some_and(|since| now.instant - since.instant < RESOLVE_AFTER);
-            is_new || is_ending || open.differs_since.is_some_and(|since| now.instant - since < SEND_AFTER)
+            is_new || is_ending || open.differs_since.is_some_and(|(since, _)| now.instant - since < SEND_AFTER)
         })
     }
 
@@ -265,7 +302,7 @@ impl Tracker {
         self.open.values().filter(|it| it.is_stored).map(|it| &it.incident).chain(self.closed.values())
     }
 
-    /// One message with all that a receiver has yet to hear.
+    /// One message with all that a receiver of texts has yet to hear.
     pub fn message(&self, receiver: &str, wants: impl Fn(Severity, bool) -> bool) -> Option<Message> {
         let mut message = Message::default();
         for incident in self.incidents().filter(|it| it.concerns(receiver, &wants)) {

@@ -45,6 +45,18 @@ impl Run {
         assert_eq!(self.during(seconds, findings), [""; 0]);
     }
 
+    /// The requests that a webhook takes now: the direction, the labels, and the other alerts in the group.
+    fn alerts(&mut self, receiver: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        while let Some((message, step)) = self.tracker.next_alert(receiver, |_, _| true, self.now.time) {
+            let (sign, finding) = message.opened.first().map_or_else(|| ('-', &message.resolved[0].0), |it| ('+', it));
+            let (escalation, others) = (message.escalation, message.ongoing.len());
+            lines.push(format!("{sign}{} {} {escalation:?} {others}", finding.code, finding.severity));
+            self.tracker.mark_alert_sent(receiver, &step);
+        }
+        lines
+    }
+
     fn stored(&self) -> String {
         serde_json::to_string(&self.tracker.incidents().collect::<Vec<_>>()).unwrap()
     }
@@ -205,4 +217,85 @@ fn applications_crowd_out_nothing() {
     all.push(down("m1"));
     assert_eq!(run.during(30, &all), ["55 +m1"]);
     assert_eq!(run.tracker.incidents().count(), MAX_INCIDENTS + 1);
+}
+
+fn full(workloads: &[&str]) -> Finding {
+    let finding = Finding::new(Area::Workloads, workloads.join(","), "").coded("NoCapacity", Severity::Critical);
+    let mut finding = finding.affecting(workloads.iter().map(|it| (*it).to_owned()));
+    finding.impact = workloads.join(",");
+    finding
+}
+
+#[test]
+fn a_further_workload_is_told_once_however_often_its_pods_are_replaced() {
+    let mut run = Run::new();
+    run.during(30, &[full(&["test"])]);
+    run.change_leader();
+    assert_eq!(run.during(30, &[full(&["shop"])]), ["55 +shop"]);
+    for _ in 0..3 {
+        run.silent(60, &[full(&["test"])]);
+        run.silent(60, &[full(&["shop", "test"])]);
+    }
+    run.silent(1_000, &[full(&["test"])]);
+    assert_eq!(run.during(30, &[full(&["shop", "test"])]).len(), 1);
+}
+
+#[test]
+fn a_further_line_and_an_object_beyond_the_stored_ones_are_news() {
+    let many = |range: std::ops::Range<u32>| unready(&[]).shared_by(range.map(|it| it.to_string()));
+    let mut run = Run::new();
+    run.during(30, &[many(100..300), down("m1")]);
+    run.silent(30, &[many(101..300), down("m1")]);
+    assert_eq!(run.during(30, &[many(101..301), down("m1")]).len(), 1);
+    assert_eq!(run.during(30, &[many(101..301), down("m1"), down("m1")]), ["115 +m1; m1"]);
+}
+
+#[test]
+fn a_renamed_pod_is_no_news() {
+    let mut run = Run::new();
+    let sent = ["a", "b"].map(|pod| run.during(3_700, &[unready(&[pod]).coded(OF_PODS, Severity::Info)]).len());
+    assert_eq!(sent, [1, 0]);
+}
+
+#[test]
+fn a_planned_absence_is_only_recorded_until_it_is_overdue() {
+    let (mut run, mut planned) = (Run::new(), down("m1").coded("MasterDown", Severity::Info));
+    planned.planned = true;
+    run.silent(1_800, &[planned]);
+    assert_eq!(run.timeline, ["00:00 m1 None"]);
+    assert_eq!(run.during(30, &[down("m1")]), ["1825 +m1"]);
+}
+
+#[test]
+fn each_alert_is_resolved_with_the_labels_that_it_fired_with() {
+    let mut run = Run { is_receiver_down: true, ..Run::new() };
+    run.silent(30, &[unready(&["a"])]);
+    assert!(run.tracker.next_alert("w", |_, _| true, run.now.time).is_some(), "its response is lost");
+    run.change_leader();
+    run.silent(30, &[unready(&["a", "b"]).coded("NodeNotReady", Severity::Critical)]);
+    assert_eq!(run.alerts("w"), ["+NodeNotReady critical Some(1) 0", "-NodeNotReady warning Some(0) 0"]);
+    // While the webhook is down, the problem shrinks, and ends twice.
+    for _ in 0..2 {
+        run.silent(30, &[unready(&["a"])]);
+        run.silent(30, &[]);
+    }
+    run.silent(30, &[unready(&["a"])]);
+    assert_eq!(run.alerts("w"), ["-NodeNotReady critical Some(1) 0", "+NodeNotReady warning Some(0) 0"]);
+}
+
+#[test]
+fn what_0_4_0_has_sent_is_not_repeated_and_is_resolved_in_its_group() {
+    let (mut run, both) = (Run::new(), [down("m1"), full(&["test"])]);
+    run.during(30, &both);
+    for open in run.tracker.open.values_mut() {
+        open.incident.extent = None;
+    }
+    run.change_leader();
+    run.silent(60, &both);
+    assert_eq!(run.alerts("r"), [""; 0]);
+    run.is_receiver_down = true;
+    run.silent(30, &[down("m1"), full(&["shop", "test"])]);
+    assert_eq!(run.alerts("r"), ["+NoCapacity critical Some(1) 0", "-NoCapacity critical None 1"]);
+    run.silent(30, &[]);
+    assert_eq!(run.alerts("r"), ["-NoCapacity critical Some(1) 0", "-MasterDown warning None 0"]);
 }

@@ -12,6 +12,7 @@ fn mixed() -> Message {
     Message {
         cluster: "prod".into(),
         group: "findings".into(),
+        escalation: None,
         opened: vec![finding("Slow", Severity::Warning, "m1 is slow"), down],
         ongoing: vec![finding("Old", Severity::Info, "m1 is old")],
         resolved: vec![(finding("Full", Severity::Critical, "m1 is full"), "2026-01-01T04:00:00Z".parse().unwrap())],
@@ -54,6 +55,7 @@ fn huge_messages_are_bounded() {
 fn a_webhooks_group_fires_until_its_last_alert_is_resolved() {
     let payload = |message: Message| alertmanager::payload(&message, "pager", Timestamp::UNIX_EPOCH);
     let first = payload(mixed());
+    assert_eq!(first["groupKey"], r#"{}/{group="findings"}:{cluster="prod"}"#);
     let expected = json!({
         "status": "firing", "startsAt": "2026-01-01T03:00:00Z", "endsAt": "0001-01-01T00:00:00Z",
         "labels": {
@@ -73,4 +75,22 @@ fn a_webhooks_group_fires_until_its_last_alert_is_resolved() {
     assert_eq!((&last["status"], &last["groupKey"]), (&json!("resolved"), &first["groupKey"]));
     assert_eq!(last["alerts"][0]["fingerprint"], expected["fingerprint"]);
     assert_eq!(last["alerts"][0]["endsAt"], "2026-01-01T04:00:00Z");
+}
+
+#[test]
+fn both_keys_of_an_alert_follow_its_labels() {
+    let keys = |code: &str, severity: Severity, escalation: u32, text: &str| {
+        let opened = vec![finding(code, severity, text)];
+        let message = Message { opened, escalation: Some(escalation), ..Message::default() };
+        let payload = alertmanager::payload(&message, "pager", Timestamp::UNIX_EPOCH);
+        (payload["groupKey"].clone(), payload["alerts"][0]["fingerprint"].clone())
+    };
+    let first = keys("A", Severity::Warning, 0, "");
+    assert_eq!(keys("A", Severity::Warning, 0, "other words"), first);
+    for (code, severity, escalation) in
+        [("B", Severity::Warning, 0), ("A", Severity::Critical, 0), ("A", Severity::Warning, 1)]
+    {
+        let other = keys(code, severity, escalation, "");
+        assert!(other.0 != first.0 && other.1 != first.1, "{other:?}");
+    }
 }

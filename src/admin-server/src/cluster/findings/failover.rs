@@ -24,19 +24,23 @@ fn local_path(snapshot: &Snapshot, record: &Record) -> Option<String> {
 
 /// It takes a look at all Pods. A team can cause it, so it notifies nobody.
 pub fn blocked(snapshot: &Snapshot) -> Option<Finding> {
-    let (mut names, mut texts) = (Vec::new(), Vec::new());
+    let (mut names, mut texts, mut places) = (Vec::new(), Vec::new(), Vec::new());
     for record in snapshot.list("pods", None) {
         let Some(path) = local_path(snapshot, record) else { continue };
         let name = format!("{}/{}", record.key().object.namespace, record.key().object.name);
         texts.push(format!("{name} ({})", quote(&path)));
         names.push(name);
+        places.push(format!("{} {path}", record.key().object.namespace));
     }
     (!names.is_empty()).then(|| {
         let pods = abridged(texts);
         let problem =
             format!("fenced Pods would not fail over, because a hostPath is on their node's own disk: {pods}");
         let remedy = format!("move the path to shared storage; {SCRATCH_REMEDY}");
-        Finding::new(Area::Workloads, problem, remedy).coded("FailoverBlocked", Severity::Info).shared_by(names)
+        Finding::new(Area::Workloads, problem, remedy)
+            .coded("FailoverBlocked", Severity::Info)
+            .shared_by(names)
+            .affecting(places)
     })
 }
 

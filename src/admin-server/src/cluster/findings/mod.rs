@@ -8,6 +8,7 @@ mod conditions;
 mod failover;
 mod handshakes;
 mod lines;
+mod maintenance;
 mod masters;
 mod members;
 mod metric;
@@ -24,6 +25,7 @@ use barque_raft::Survey;
 use barque_store::tables::DecodeError;
 use barque_store::{Store, StoreError, Term};
 
+pub(super) use self::maintenance::excuse_reboots;
 pub(super) use self::masters::Reporting;
 pub(super) use self::members::of_members;
 pub use self::metric::FindingsMetric;
@@ -79,6 +81,9 @@ impl ClusterPaths {
         let remedy = "see `barque cluster operations`, and docs/operate/cluster-settings.md";
         add(Area::Settings, "SettingsDiffer", unless_rolling, remedy, settings);
         add(Area::Masters, "DuplicateMaster", Critical, unique, duplicates::problems(&self.store));
+        if let Some(finding) = health.findings.iter_mut().find(|it| it.code == "MasterNodeLinkDown") {
+            finding.affected = broken_links.iter().map(|link| link.node.clone()).collect();
+        }
         for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
             for member in self.store.members() {
                 let failing = failures::problems(&snapshot, std::slice::from_ref(&member), step);

@@ -1,6 +1,7 @@
 //! `barque cluster`: the commands of whoever operates a cluster. They ask any
 //! master, as the kubeconfig says.
 
+use std::cmp::Reverse;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::io::{IsTerminal, stderr, stdout};
@@ -211,7 +212,7 @@ async fn show_status(remote: &Remote, output: Output, check: bool, applications:
         _ if applications && json.get("applications").is_none() => {
             Err("the master is too old to check applications".into())
         }
-        (_, _, Some(health)) if applications && !health.applications.is_empty() => {
+        (_, _, Some(health)) if applications && health.applications.iter().any(|it| !it.advisory) => {
             Err("an application needs attention".into())
         }
         _ => Ok(()),
@@ -250,17 +251,28 @@ fn summary_text(health: &Health) -> String {
     if !health.applications.is_empty() {
         text.push_str("\nApplications that fail for reasons of their own:\n");
     }
-    for finding in &health.applications {
+    for finding in worst_first(&health.applications) {
         let _ = write!(text, "- {}\n{}", finding.problem, details(finding));
     }
     text
 }
 
+fn worst_first(findings: &[Finding]) -> Vec<&Finding> {
+    let mut sorted: Vec<&Finding> = findings.iter().collect();
+    sorted.sort_by_key(|it| Reverse(it.severity));
+    sorted
+}
+
 /// The lines below a problem. A master of 0.3.0 sends no severity and no start.
-fn details(Finding { remedy, impact, severity, since, .. }: &Finding) -> String {
+fn details(Finding { remedy, impact, severity, since, advisory, .. }: &Finding) -> String {
     let mut text = format!("  fix: {remedy}\n");
     text.extend((!impact.is_empty()).then(|| format!("  affects: {impact}\n")));
     text.extend(since.as_ref().map(|since| format!("  {severity}, since {since}\n")));
+    if *advisory {
+        let until =
+            if *severity == Severity::Info { "" } else { " until you opt in; see `barque cluster config defaults`" };
+        let _ = writeln!(text, "  advisory: --check ignores it{until}");
+    }
     text
 }
 
@@ -397,19 +409,13 @@ fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {
     let mut rows = vec![head.split(',').map(ToOwned::to_owned).collect::<Vec<_>>()];
     rows.extend(status.members.iter().map(|member| row(member, leader)));
     out.push_str(&table(&rows));
-    for problem in &status.problems {
+    let mut lines: Vec<(&String, Option<&Finding>)> =
+        status.problems.iter().map(|problem| (problem, findings.iter().find(|it| it.problem == *problem))).collect();
+    lines.sort_by_key(|(_, finding)| Reverse(finding.map_or(Severity::Warning, |it| it.severity)));
+    lines.extend(worst_first(findings).into_iter().filter(|it| it.advisory).map(|it| (&it.problem, Some(it))));
+    for (problem, finding) in lines {
         let _ = writeln!(out, "! {problem}");
-        if let Some(finding) = findings.iter().find(|it| it.problem == *problem) {
-            out.push_str(&details(finding));
-        }
-    }
-    for finding in findings.iter().filter(|it| it.advisory) {
-        let until = if finding.severity == Severity::Info {
-            ""
-        } else {
-            " until you opt in; see `barque cluster config defaults`"
-        };
-        let _ = writeln!(out, "! {}\n{}  advisory: --check ignores it{until}", finding.problem, details(finding));
+        out.extend(finding.map(details));
     }
     out
 }
@@ -598,6 +604,13 @@ mod tests {
         hint.advisory = true;
         assert!(status_text(&status, &[hint]).ends_with("! n1 flaps\n  fix: wait\n  advisory: --check ignores it\n"));
         let _: BTreeMap<String, Value> = serde_json::from_value(serde_json::to_value(&status).unwrap()).unwrap();
+
+        let all = [Severity::Info, Severity::Warning, Severity::Critical];
+        let all = all.map(|it| Finding::new(Area::Nodes, it.to_string(), "").coded("Code", it));
+        let problems = all.iter().map(|it| it.problem.clone()).collect();
+        let text = status_text(&ClusterStatus { problems, ..status }, &all);
+        let shown: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("! ")).collect();
+        assert_eq!(shown, ["critical", "warning", "info"]);
     }
 
     /// Keeps out operators who take a cluster for lost because they have asked the

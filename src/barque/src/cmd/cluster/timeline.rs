@@ -51,7 +51,11 @@ fn time_at(text: &str, now: Timestamp) -> Option<Timestamp> {
 }
 
 fn row(entry: &Entry) -> Vec<String> {
-    let length = entry.seconds.map(|seconds| human_duration(seconds as i64)).unwrap_or_default();
+    let length = match entry.seconds {
+        Some(seconds) => human_duration(seconds as i64),
+        None if entry.open => "open".to_owned(),
+        None => String::new(),
+    };
     let cells = [entry.time.clone(), entry.severity.to_string(), entry.kind.to_string(), length, entry.text.clone()];
     cells.map(|cell| cell.replace(char::is_control, " ")).into()
 }

@@ -6,6 +6,7 @@
 mod addons;
 mod cause;
 mod config;
+mod cron_jobs;
 mod diagnosis;
 mod pending;
 mod routes;
@@ -13,6 +14,7 @@ mod shortfall;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,7 +34,10 @@ use super::lines::NETWORK_FAULT;
 /// Beyond so many new findings about the cluster, workloads are listed as applications.
 const MAX_CAUSES: usize = 20;
 const MAX_APPLICATIONS: usize = 100;
+const MAX_CRON_JOBS: usize = 40;
 const MAX_PER_NAMESPACE: usize = 10;
+/// The workloads that an impact has room for.
+const MAX_NAMED: usize = 5;
 
 /// Call it after all other checks, since it adds to their findings.
 pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: Addons, profiles: &Arc<Profiles>) {
@@ -56,15 +61,26 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
     }
     // Those without any replica are named first.
     short.sort_by_key(|&(workload, _)| (!workload.is_down(), &workload.record.key().object));
-    let (mut impacts, mut applications) = (BTreeMap::<usize, Vec<String>>::new(), Vec::new());
+    let (mut impacts, mut applications) =
+        (BTreeMap::<usize, Vec<(&Workload<'_>, Option<Timestamp>)>>::new(), Vec::new());
     let mut addon = addons::check(snapshot, expected, now);
     for (workload, cause) in short {
         let severity = if workload.is_down() { Severity::Critical } else { Severity::Warning };
         let problem = format!("{}: {}", workload.describe(), cause.detail);
         if let Some(index) = position(health, &cause.kind) {
             health.findings[index].severity = health.findings[index].severity.max(severity);
-            impacts.entry(index).or_default().push(workload.describe());
-        } else if addons::is_ingress(workload.record) && cause.kind != Kind::Drain {
+            impacts.entry(index).or_default().push((workload, cause.since));
+            let is_of_node = matches!(cause.kind, Kind::Node(..));
+            // Any other is news for the receivers of applications, as it would be without that finding.
+            if is_of_node || may_open_finding(snapshot, workload) {
+                // That a node's DaemonSets fail with it is no news.
+                if !is_of_node || workload.kind != "DaemonSet" {
+                    health.findings[index].affected.extend(stages(workload.name(), severity));
+                }
+                continue;
+            }
+        }
+        if addons::is_ingress(workload.record) && cause.kind != Kind::Drain {
             let (problem, remedy) = (format!("lacks replicas: {problem}"), cause.kind.code_and_remedy().1);
             addon = Some(addons::finding(&problem, remedy, severity).began(cause.since));
         } else {
@@ -72,8 +88,12 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
             applications.push((&*workload.record.key().object.namespace, own));
         }
     }
-    for (index, names) in impacts {
-        health.findings[index].impact = abridged(names);
+    for (index, mut all) in impacts {
+        // A repeated message should name what is new.
+        if all.len() > MAX_NAMED {
+            all.sort_by_key(|(workload, since)| (!workload.is_down(), Reverse(*since)));
+        }
+        health.findings[index].impact = abridged(all.iter().map(|(workload, _)| workload.describe()));
     }
     health.findings.extend(addon);
     for (namespace, finding) in routes::check(snapshot) {
@@ -83,7 +103,21 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
             applications.push((namespace, finding));
         }
     }
-    health.applications.extend(fair_share(applications));
+    health.applications.extend(fair_share(applications, MAX_APPLICATIONS, |count| {
+        let remedy = "see `kubectl get deployments,statefulsets,daemonsets -A`";
+        Finding::new(Area::Workloads, format!("{count} more workloads lack replicas"), remedy)
+            .coded("MoreApplications", Severity::Warning)
+    }));
+    health.applications.extend(fair_share(cron_jobs::check(snapshot, now), MAX_CRON_JOBS, |count| {
+        Finding::new(Area::Workloads, format!("{count} more CronJobs keep failing"), "see `kubectl get jobs -A`")
+            .coded(cron_jobs::CODE, Severity::Warning)
+    }));
+}
+
+/// A workload's part of [`Finding::affected`]: the loss of its last replica is news again.
+fn stages(name: String, severity: Severity) -> impl Iterator<Item = String> {
+    let down = (severity == Severity::Critical).then(|| format!("{name} is down"));
+    std::iter::once(name).chain(down)
 }
 
 fn finding(area: Area, problem: &str, cause: &Cause, severity: Severity) -> Finding {
@@ -106,19 +140,21 @@ fn may_open_finding(snapshot: &Snapshot, workload: &Workload<'_>) -> bool {
 }
 
 /// Takes from the namespaces in turn, and counts the rest.
-fn fair_share(applications: Vec<(&str, Finding)>) -> Vec<Finding> {
-    let (total, mut counts, mut ranked) = (applications.len(), BTreeMap::<&str, usize>::new(), Vec::new());
+fn fair_share(applications: Vec<(&str, Finding)>, limit: usize, count: fn(usize) -> Finding) -> Vec<Finding> {
+    let (mut counts, mut ranked) = (BTreeMap::<&str, usize>::new(), Vec::<(usize, Finding)>::new());
     for (namespace, finding) in applications {
         let rank = counts.entry(namespace).or_default();
-        ranked.extend((*rank < MAX_PER_NAMESPACE).then_some((*rank, finding)));
+        ranked.push((*rank, finding));
         *rank += 1;
     }
     ranked.sort_by_key(|(rank, _)| *rank);
-    let mut shown: Vec<Finding> = ranked.into_iter().take(MAX_APPLICATIONS).map(|(_, finding)| finding).collect();
-    if total > shown.len() {
-        let problem = format!("{} more workloads lack replicas", total - shown.len());
-        let rest = Finding::new(Area::Workloads, problem, "see `kubectl get deployments,statefulsets,daemonsets -A`");
-        shown.push(rest.coded("MoreApplications", Severity::Warning));
+    let room = ranked.partition_point(|(rank, _)| *rank < MAX_PER_NAMESPACE).min(limit);
+    let mut shown: Vec<Finding> = ranked.into_iter().map(|(_, finding)| finding).collect();
+    let rest = shown.split_off(room);
+    if let Some(severity) = rest.iter().map(|it| it.severity).max() {
+        let mut more = count(rest.len()).affecting(rest.into_iter().flat_map(|it| stages(it.subject, it.severity)));
+        more.severity = severity;
+        shown.push(more);
     }
     shown
 }

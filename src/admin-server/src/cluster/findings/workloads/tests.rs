@@ -254,6 +254,7 @@ fn a_team_neither_fails_the_cluster_nor_crowds_out_others() {
     assert_eq!(findings, []);
     assert_eq!(applications[1].subject, "Deployment zoo/traefik");
     assert_eq!(applications.last().unwrap().problem, "90 more workloads lack replicas");
+    assert!(applications.last().unwrap().affected.iter().any(|it| it == "Deployment shop/web99 is down"));
 }
 
 #[test]
@@ -291,4 +292,53 @@ fn an_ingress_counts_as_refused_only_once_its_guard_exists() {
     cluster.check(0, "IngressRefused|");
     cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "true"}}}));
     cluster.check(0, "|IngressRefused");
+}
+
+#[test]
+fn a_workload_that_joins_a_shortage_is_news_for_somebody() {
+    let mut cluster = Cluster::new();
+    cluster.fill();
+    cluster.app("test/big", unscheduled("1", ""));
+    let before = cluster.check(30, "NoCapacity|").findings.remove(0).affected;
+    cluster.app("shop/web", unscheduled("1", ""));
+    let after = cluster.check(30, "NoCapacity|").findings.remove(0).affected;
+    assert_eq!(after[..2], ["Deployment shop/web", "Deployment shop/web is down"]);
+    cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "shop"}}}));
+    assert_eq!(cluster.check(30, "NoCapacity|NoCapacity").findings[0].affected, before);
+}
+
+#[test]
+fn a_cron_job_is_reported_from_its_second_failure_until_a_success() {
+    let hour = |hour: u8| format!("1970-01-01T0{hour}:00:00Z");
+    let failed = json!({"conditions": [{"type": "Failed", "status": "True", "reason": "BackoffLimitExceeded"}]});
+    let (active, running, stuck) = (json!({"active": [{}]}), json!({"ready": 1}), json!({"ready": 0}));
+    for (run, job, mut status, suspend, expected) in [
+        (1, Some(&failed), json!({}), false, None),
+        (2, Some(&failed), json!({}), false, Some("failed (BackoffLimitExceeded)")),
+        (2, Some(&failed), active.clone(), false, Some("failed (BackoffLimitExceeded)")),
+        (2, Some(&failed), json!({}), true, None),
+        (2, Some(&failed), json!({"lastSuccessfulTime": hour(1)}), false, None),
+        (2, Some(&failed), json!({"lastSuccessfulTime": hour(3)}), false, None),
+        (2, None, json!({}), false, Some("has been deleted")),
+        (2, Some(&running), active.clone(), false, None),
+        (1, Some(&stuck), active.clone(), false, Some("has no ready Pod")),
+    ] {
+        let (mut cluster, spec) =
+            (Cluster::new(), json!({"schedule": "0 * * * *", "timeZone": "UTC", "suspend": suspend}));
+        status["lastScheduleTime"] = json!(hour(run));
+        cluster.put("cronjobs.batch", "shop/dump", json!({"spec": spec, "status": status}));
+        if let Some(job) = job {
+            let owner = json!({"apiVersion": "batch/v1", "kind": "CronJob", "name": "dump", "uid": "dump"});
+            let metadata = json!({"name": "dump-1", "creationTimestamp": hour(run), "ownerReferences": [owner]});
+            let job = Object::from_value(json!({"metadata": metadata, "status": job})).unwrap();
+            cluster.0.stage(&Op::Put(Key::new("jobs.batch", "shop", "dump-1"), Draft::encode(&job)));
+        }
+        let mut health = cluster.check(3 * 3_600, if expected.is_some() { "|CronJobFailing" } else { "|" });
+        let Some(detail) = expected else { continue };
+        assert!(health.applications[0].problem.ends_with(detail), "{health:#?}");
+        for (generation, is_advisory) in [(5, true), (6, false)] {
+            health.mark_advisory(generation);
+            assert_eq!(health.applications[0].advisory, is_advisory);
+        }
+    }
 }
