@@ -74,8 +74,8 @@ pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_
 pub use ingress::{IngressController, IngressDuty, IngressFeatures, answers_challenges};
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::{
-    Brake, FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, is_absent_since_restore,
-    nodes_after_restore, unfit_cause, unfit_nodes_duty,
+    Brake, FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, NodeLoss, Unreplaced,
+    is_absent_since_restore, nodes_after_restore, unfit_cause, unfit_nodes_duty,
 };
 pub use node_volumes::provisioning;
 pub use podgc::PodGcOptions;

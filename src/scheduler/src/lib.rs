@@ -12,6 +12,7 @@ mod compat;
 pub mod config;
 pub mod defaults;
 pub mod devices;
+mod dry_run;
 pub mod duty;
 pub mod explain;
 pub mod failure;
@@ -61,6 +62,7 @@ mod sorted_tests;
 #[cfg(test)]
 mod volume_tests;
 
+pub use dry_run::dry_run;
 pub use duty::{SchedulerOptions, duty, duty_enforcing_read_write_once};
 pub use failure::Failure;
 pub use plan::{Bind, Plan, PlanOptions, plan};

@@ -205,6 +205,12 @@ impl Volume {
         }
     }
 
+    /// Whether its node affinity and zone labels allow a node.
+    #[must_use]
+    pub fn is_reachable_from(&self, node: &NodeInfo) -> bool {
+        self.admits(node) && self.in_zone_of(node)
+    }
+
     fn admits(&self, node: &NodeInfo) -> bool {
         self.selects(&node.name, &node.labels)
     }
@@ -583,6 +589,13 @@ impl Storage {
             if let Step::Keep { claim, .. } | Step::Select { claim, .. } = step {
                 self.assumed.insert(claim.clone(), (pod.clone(), Arc::clone(node)));
             }
+        }
+    }
+
+    /// Keeps a volume for a claim, as writing a [`Step::Keep`] would.
+    pub(crate) fn reserve(&mut self, volume: &str, claim: &ObjectName, uid: &str) {
+        if let Some(volume) = self.volumes.get_mut(volume) {
+            Arc::make_mut(volume).claim = Some((claim.clone(), uid.to_owned()));
         }
     }
 

@@ -14,6 +14,7 @@ mod eviction;
 mod fencing;
 mod health;
 mod leases;
+mod loss;
 mod outage;
 mod replacement;
 mod restored;
@@ -37,6 +38,7 @@ pub use eviction::TaintEvictionController;
 pub use fencing::{FenceCommand, FenceError, Fencing, FencingOptions};
 pub use health::NodeLifecycleController;
 pub use leases::NodeLeaseController;
+pub use loss::{NodeLoss, Unreplaced};
 pub use restored::{is_absent_since_restore, nodes_after_restore};
 pub use unfit::unfit_nodes_duty;
 
