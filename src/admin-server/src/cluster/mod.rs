@@ -23,7 +23,10 @@ mod status;
 mod survive;
 mod survive_ceph;
 mod survive_failover;
+mod survive_forecast;
 mod survive_images;
+#[cfg(test)]
+mod survive_property;
 mod survive_resources;
 mod token;
 
@@ -107,7 +110,8 @@ impl ClusterPaths {
         settings: Arc<Active>,
         operations: Operations,
     ) -> Result<Self, ConfigError> {
-        let profiles = config.scheduler.options()?.profiles;
+        let enforces = config.failover.enforces_read_write_once(config.defaults);
+        let profiles = config.scheduler.options()?.enforce_read_write_once(enforces).profiles;
         let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
         let keys = keys::lines(&keys.unwrap_or_default());
         Ok(Self {

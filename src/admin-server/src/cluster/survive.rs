@@ -1,5 +1,5 @@
 //! What would survive the loss of a zone: the quorum's own rule for the
-//! masters, and the scheduler itself, over the nodes that would be left, for
+//! masters, and the scheduler itself, on the state that would be left, for
 //! the workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,19 +12,20 @@ use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::{Object, StatusError};
 use barque_apiserver::User;
 use barque_config::ServerConfig;
+use barque_controllers::{Brake, Unreplaced};
 use barque_raft::{Epoch, MemberRole, Survey, majority};
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
-use barque_scheduler::{PlanOptions, plan};
 use barque_shipping::Inventory;
 use barque_store::{Snapshot, Store};
 use serde_json::Value;
 
 use super::ClusterPaths;
 use super::survive_ceph::CephCheck;
-use super::survive_failover::{note_frozen_writers, stateful_pods, without_pods};
-use super::survive_images::{ImageNotes, check_stateful_pods, confine};
+use super::survive_failover::{check_placement, note_frozen_writers, stateful_pods};
+use super::survive_forecast::{Stranded, forecast};
+use super::survive_images::{ImageNotes, check_stateful_pods};
 use super::survive_resources::{Loss, VirtualIps};
 
 /// Who keeps Pods alive.
@@ -107,7 +108,7 @@ pub(crate) fn report(
         .map(|zone| {
             let lost: BTreeSet<&str> = nodes.iter().filter(|n| n.zone() == Some(zone)).map(|n| &*n.name).collect();
             let quorum = quorum(survey, zone, leader);
-            let workloads = workloads(snapshot, &nodes, &pods, &lost, Arc::clone(profiles), images, &mut image_notes);
+            let workloads = workloads(snapshot, &pods, &lost, profiles, images, &mut image_notes);
             let (has_quorum, pods) = (quorum.survives, lost_pods(&pods, &lost, &workloads));
             let resources =
                 Loss { snapshot, virtual_ips, zone, members, has_quorum, nodes: &nodes, lost: &lost, pods }.resources();
@@ -192,78 +193,57 @@ struct Count {
     lost: usize,
     replaced: usize,
     why: String,
-    /// Why only some nodes could start its Pods, and why that cannot be told.
-    image_limit: Option<String>,
+    /// Why it cannot be told whether its images would survive.
     image_doubt: Option<String>,
+    /// Its controller would stop its other Pods too.
+    fails: bool,
 }
 
 fn workloads(
     snapshot: &Snapshot,
-    nodes: &[NodeInfo],
     pods: &[PodOf],
     lost: &BTreeSet<&str>,
-    profiles: Arc<Profiles>,
+    profiles: &Arc<Profiles>,
     images: &Inventory,
     image_notes: &mut ImageNotes,
 ) -> Vec<WorkloadReport> {
-    let mut state = without_pods(snapshot, profiles);
-    // Their reports of storage stay, as those of dead nodes do.
-    for node in lost {
-        state.remove_node(node);
+    let (after, brake) = (forecast(snapshot, lost, profiles), Brake::after_loss(snapshot, lost));
+    let mut standbys: BTreeMap<&Workload, Vec<&Arc<str>>> = BTreeMap::new();
+    for pod in pods {
+        standbys.entry(&pod.workload).or_default().extend(after.started.get(&pod.info.name));
     }
     let mut counts: BTreeMap<&Workload, Count> = BTreeMap::new();
-    let mut replaces: BTreeMap<String, &Workload> = BTreeMap::new();
-    for pod in pods {
-        let Some(node) = pod.info.node.as_deref() else { continue };
+    for pod in pods.iter().filter(|pod| pod.info.node.is_some() && !goes_with_node(&pod.workload)) {
         let count = counts.entry(&pod.workload).or_default();
-        if !lost.contains(node) {
+        let Some(outcome) = after.stopped.get(&pod.info.name) else {
             count.kept += 1;
-            state.set_pod(pod.info.clone());
+            continue;
+        };
+        count.lost += 1;
+        if let Err(Stranded::Unreplaced(why)) = outcome {
+            count.fails |= *why == Unreplaced::JobFails;
+            // What stops an earlier Pod says more than that this one waits for it.
+            if count.why.is_empty() {
+                count.why = why.to_string();
+            }
             continue;
         }
-        count.lost += 1;
-        match pod.workload.kind.as_str() {
-            "Pod" => "no controller would recreate it".clone_into(&mut count.why),
-            // It goes with its node, and is not missed elsewhere.
-            "DaemonSet" | "Node" => {}
-            _ => {
-                let uid = format!("instead of {}", pod.info.uid);
-                let mut fresh =
-                    PodInfo { uid: uid.clone(), node: None, nominated: None, gated: false, ..pod.info.clone() };
-                let prospect = images.prospect(&pod.info.name, lost);
-                image_notes.from_registry.extend(prospect.from_registry);
-                count.image_doubt = count.image_doubt.take().or(prospect.doubt);
-                if let Some((holders, why)) = prospect.only_on {
-                    if !confine(&mut fresh, nodes, &holders) {
-                        count.why = why;
-                        continue;
-                    }
-                    count.image_limit = Some(why);
-                }
-                state.set_pod(fresh);
-                if state.pending(&pod.info.name).is_some() {
-                    replaces.insert(uid, &pod.workload);
-                } else {
-                    "another scheduler would have to place it".clone_into(&mut count.why);
-                }
-            }
+        let prospect = images.prospect(&pod.info.name, lost);
+        image_notes.from_registry.extend(prospect.from_registry);
+        count.image_doubt = count.image_doubt.take().or(prospect.doubt);
+        let node = outcome.as_ref().or_else(|why| standbys.get_mut(&pod.workload).and_then(Vec::pop).ok_or(why));
+        // The scheduler does not ask whether a node can get the image.
+        match (node, prospect.only_on, brake) {
+            (_, Some((holders, limit)), _) if holders.is_empty() => count.why = limit,
+            (Ok(node), Some((holders, limit)), _) if !holders.contains(&**node) => count.why = limit,
+            (Err(why), Some((_, limit)), _) => count.why = format!("{why} ({limit})"),
+            (Err(why), None, _) => count.why = why.to_string(),
+            (Ok(_), _, Some(brake)) => count.why = brake.to_string(),
+            (Ok(_), _, None) => count.replaced += 1,
         }
     }
-    let plan = plan(&state, &state.queue(), &PlanOptions::default());
-    let brake = barque_controllers::Brake::after_loss(snapshot, lost);
-    for bind in &plan.binds {
-        if let Some(count) = replaces.get(&bind.pod.uid).and_then(|workload| counts.get_mut(*workload)) {
-            match brake {
-                Some(brake) => count.why = brake.to_string(),
-                None => count.replaced += 1,
-            }
-        }
-    }
-    for (pod, failure) in &plan.failures {
-        if let Some(count) = replaces.get(&pod.uid).and_then(|workload| counts.get_mut(*workload)) {
-            count.why = failure.message();
-            count.why.extend(count.image_limit.iter().map(|limit| format!(" ({limit})")));
-        }
+    for count in counts.values_mut().filter(|count| count.fails) {
+        (count.kept, count.lost, count.replaced) = (0, count.kept + count.lost, 0);
     }
     for (workload, count) in counts.iter_mut().filter(|(_, count)| count.kept == 0 && count.replaced > 0) {
         if let Some(doubt) = count.image_doubt.take() {
@@ -272,7 +252,7 @@ fn workloads(
         }
     }
     let concerned = counts.into_iter().filter(|(_, count)| count.lost > 0);
-    let mut reports: Vec<_> = concerned.filter(|(workload, _)| !goes_with_node(workload)).map(row).collect();
+    let mut reports: Vec<_> = concerned.map(row).collect();
     reports.sort_by(|a: &WorkloadReport, b| {
         (a.fate, &a.namespace, &a.kind, &a.name).cmp(&(b.fate, &b.namespace, &b.kind, &b.name))
     });
@@ -334,6 +314,7 @@ impl ClusterPaths {
         let report = move || {
             let mut stateful_pods = stateful_pods(&snapshot, epoch, has_fence_command);
             check_stateful_pods(&mut stateful_pods, &images);
+            check_placement(&mut stateful_pods, &snapshot, &profiles);
             let zones = report(&snapshot, &survey, leader.as_deref(), &profiles, &virtual_ips, &images);
             let mut report = SurvivalReport { stateful_pods, ..zones };
             let ceph = CephCheck { snapshot: &snapshot, outlook: outlook.as_ref() };

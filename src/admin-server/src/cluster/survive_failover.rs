@@ -1,5 +1,6 @@
 //! Which stateful Pods fail over by themselves when their machine dies, and why the others do not.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use barque_admin::survival::{FailoverObstacle, Fate, ResourceReport, StatefulPodReport, SurvivalReport};
@@ -12,9 +13,12 @@ use barque_runtime::fencing::{Lease, PodRef};
 use barque_runtime::twins;
 use barque_scheduler::ClusterState;
 use barque_scheduler::node::NodeInfo;
-use barque_scheduler::pod::{NodeTerm, PodInfo};
+use barque_scheduler::pod::PodInfo;
 use barque_scheduler::profile::Profiles;
-use barque_store::{Event, EventKind, Record, Snapshot};
+use barque_scheduler::storage::Volume;
+use barque_store::{Event, EventKind, ObjectName, Record, Snapshot};
+
+use super::survive_forecast::forecast;
 
 /// The cluster as the responding master sees it.
 struct Cluster<'a> {
@@ -26,7 +30,7 @@ struct Cluster<'a> {
 }
 
 /// All that the scheduler knows, except the Pods.
-pub(super) fn without_pods(snapshot: &Snapshot, profiles: Arc<Profiles>) -> ClusterState {
+fn without_pods(snapshot: &Snapshot, profiles: Arc<Profiles>) -> ClusterState {
     let mut state = ClusterState::new(profiles);
     let resources = ClusterState::RESOURCES.into_iter().filter(|resource| *resource != "pods");
     for record in resources.flat_map(|resource| snapshot.list(resource, None)) {
@@ -43,6 +47,20 @@ pub(super) fn stateful_pods(snapshot: &Snapshot, epoch: u32, has_fence_command: 
     let mut reports: Vec<_> = snapshot.list("pods", None).filter_map(|pod| cluster.report(pod)).collect();
     reports.sort_by_key(|report| report.fails_over);
     reports
+}
+
+/// A Pod does not fail over if its replacement would not be created or scheduled.
+pub(super) fn check_placement(pods: &mut [StatefulPodReport], snapshot: &Snapshot, profiles: &Arc<Profiles>) {
+    let mut by_node = BTreeMap::new();
+    for pod in pods.iter_mut().filter(|pod| pod.fails_over) {
+        let after = by_node
+            .entry(pod.node.clone())
+            .or_insert_with(|| forecast(snapshot, &BTreeSet::from([pod.node.as_str()]), profiles));
+        if let Some(Err(why)) = after.stopped.get(&ObjectName::new(pod.namespace.as_str(), pod.name.as_str())) {
+            (pod.fails_over, pod.obstacle, pod.why) = (false, Some(FailoverObstacle::Other), why.to_string());
+        }
+    }
+    pods.sort_by_key(|pod| pod.fails_over);
 }
 
 /// Names, under their zones, the Pods whose failover relies on the watchdog alone. The verdict stays.
@@ -148,19 +166,14 @@ impl Cluster<'_> {
 
     /// Whether one of today's other nodes matches a volume's affinity, such as to a zone.
     fn is_reachable(&self, volume: &PersistentVolume, node: &str) -> bool {
-        let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
-        affinity.and_then(|affinity| affinity.required.as_ref()).is_none_or(|required| {
-            let terms: Vec<_> = required.node_selector_terms.iter().map(NodeTerm::of).collect();
-            let mut others = self.nodes.iter().filter(|other| &*other.name != node);
-            others.any(|other| terms.iter().any(|term| term.matches(&other.name, &other.labels)))
-        })
+        let placement = Volume::of(volume);
+        volume.spec.as_ref().is_none_or(|spec| spec.node_affinity.is_none())
+            || self.nodes.iter().any(|other| &*other.name != node && placement.is_reachable_from(other))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use barque_api::Object;
     use barque_api::volume_properties::NodeStorage;
     use barque_runtime::fencing::Terms;
@@ -236,6 +249,17 @@ mod tests {
         let terms = Terms { pods: BTreeSet::from([pod]), wait_ms: Some(35_000) };
         snapshot.stage(&Lease { terms, ..Lease::default() }.put("a"));
         snapshot
+    }
+
+    #[test]
+    fn no_failover_is_promised_to_a_cordoned_node() {
+        let mut snapshot = two_nodes(&json!({"emptyDir": {}}), true, [&Value::Null; 2]);
+        let mut pods = stateful_pods(&snapshot, 0, false);
+        check_placement(&mut pods, &snapshot, &Arc::default());
+        assert!(pods[0].fails_over, "{pods:?}");
+        put(&mut snapshot, "nodes", json!({"metadata": {"name": "b"}, "spec": {"unschedulable": true}}));
+        check_placement(&mut pods, &snapshot, &Arc::default());
+        assert!(!pods[0].fails_over && pods[0].why.contains("were unschedulable"), "{pods:?}");
     }
 
     #[test]

@@ -1,12 +1,9 @@
 //! What the loss of nodes would do to the images that replacements need.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use barque_admin::network::abridged;
 use barque_admin::survival::{FailoverObstacle, NEEDS_REGISTRY, StatefulPodReport};
-use barque_scheduler::node::NodeInfo;
-use barque_scheduler::pod::{NodeTerm, PodInfo};
 use barque_shipping::Inventory;
 use barque_store::ObjectName;
 
@@ -24,15 +21,6 @@ impl ImageNotes {
         let lists = [(unknown, self.unknown), (NEEDS_REGISTRY, self.from_registry)].into_iter();
         lists.filter(|(_, list)| !list.is_empty()).map(|(text, list)| format!("{text}: {}", abridged(list))).collect()
     }
-}
-
-/// Lets the scheduler place a Pod only on the nodes that have its images. False if it selects none of them.
-pub(super) fn confine(pod: &mut PodInfo, nodes: &[NodeInfo], holders: &BTreeSet<String>) -> bool {
-    let eligible = nodes.iter().filter(|it| holders.contains(&*it.name) && pod.shape.selects(&it.name, &it.labels));
-    let terms: Vec<NodeTerm> = eligible.map(|node| NodeTerm::named(&node.name)).collect();
-    let has_any = !terms.is_empty();
-    Arc::make_mut(&mut pod.shape).required_nodes = Some(terms);
-    has_any
 }
 
 /// A stateful Pod does not fail over if its image may die with its machine.

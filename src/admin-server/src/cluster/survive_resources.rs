@@ -13,7 +13,7 @@ use barque_network::balancer::Holder;
 use barque_network::services::SERVICE_NAME;
 use barque_raft::{MemberRole, MemberStatus};
 use barque_scheduler::node::NodeInfo;
-use barque_scheduler::pod::NodeTerm;
+use barque_scheduler::storage::Volume;
 use barque_store::{Record, Snapshot};
 
 /// A fate and its cause; the lesser is the worse.
@@ -176,10 +176,12 @@ impl Loss<'_> {
     fn volume(&self, record: &Record, users: &BTreeMap<(&str, String), Fate>) -> Option<ResourceReport> {
         let volume = record.typed::<PersistentVolume>().ok()?;
         let spec = volume.spec.as_ref().filter(|_| record.object().text(&["status", "phase"]) == "Bound")?;
-        let terms: Vec<_> =
-            spec.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms.iter().map(NodeTerm::of).collect();
-        let mut nodes =
-            self.nodes.iter().filter(|node| terms.iter().any(|it| it.matches(&node.name, &node.labels))).peekable();
+        let placement = Volume::of(&volume);
+        // Data that any node could reach is not on the nodes, even if all of them are lost.
+        if spec.node_affinity.is_none() && self.nodes.iter().all(|node| placement.is_reachable_from(node)) {
+            return None;
+        }
+        let mut nodes = self.nodes.iter().filter(|node| placement.is_reachable_from(node)).peekable();
         nodes.peek()?;
         if nodes.any(|node| !self.lost.contains(&*node.name)) {
             return None;

@@ -191,6 +191,32 @@ async fn room_is_shared_by_all_that_need_it() {
     assert!(report.zones.iter().any(|zone| zone.zone == "c" && zone.workloads.is_empty()));
 }
 
+#[tokio::test]
+async fn no_replica_is_promised_that_its_controller_would_not_create() {
+    let set = |name: &str, spec: Value| {
+        ("statefulsets.apps", json!({"metadata": {"name": name, "namespace": "default", "uid": name}, "spec": spec}))
+    };
+    let pinned = json!({"nodeSelector": {"topology.kubernetes.io/zone": "a"}});
+    for (spec, first, replaced, why) in [
+        (json!({}), json!({}), 2, ""),
+        (json!({}), pinned.clone(), 0, "node affinity/selector"),
+        (json!({"podManagementPolicy": "Parallel"}), pinned, 1, "node affinity/selector"),
+        (json!({"template": {"spec": {"nodeName": "a1"}}}), json!({}), 0, "its template names the node"),
+    ] {
+        let snapshot = snapshot(vec![
+            node("a1", "a", "8"),
+            node("b1", "b", "8"),
+            set("db", spec),
+            pod("db-0", "a1", Some(("StatefulSet", "db")), first),
+            pod("db-1", "a1", Some(("StatefulSet", "db")), json!({})),
+        ])
+        .await;
+        let report = report(&snapshot, &three_zones(), None);
+        let db = &zone(&report, "a").workloads[0];
+        assert!(db.replaced == replaced && db.why.contains(why), "{db:?}");
+    }
+}
+
 /// Keeps out a verdict of another scheduler than the one that runs.
 #[tokio::test]
 async fn the_configured_profiles_decide() {
