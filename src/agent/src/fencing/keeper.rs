@@ -9,13 +9,14 @@ use barque_api::world::World;
 use barque_faults::Bug;
 use barque_proto::v1::{LeaseRequest, ObjectRef};
 use barque_watchdog::{Directory, FencingOptions, Status, Supervisor, Watchdog, now};
+use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Fencing;
-use super::lease::{Lease, Response, State};
+use super::lease::{Lease, Response, State, Terms};
 use super::renewal::{self, Failure, Link};
 use crate::error::AgentError;
 use crate::node::line_of;
@@ -81,6 +82,8 @@ impl Keeper {
             boot_id,
             saved,
             link: None,
+            interim: None,
+            interim_due: Duration::ZERO,
             left: left.clone(),
         };
         let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -129,6 +132,9 @@ struct Task {
     saved: Option<Saved>,
     /// To the master that responded last.
     link: Option<Link>,
+    /// A renewal of the confirmed terms, with their generation and when it was sent.
+    interim: Option<(Renewal, u64, Duration)>,
+    interim_due: Duration,
     left: CancellationToken,
 }
 
@@ -145,6 +151,7 @@ impl Task {
             if is_leaving {
                 self.fencing.lease.lock().leave();
             }
+            self.renew_interim();
             self.drive_watchdog();
             let request = self.save_and_build_request();
             let (hurry, is_dormant, has_left) = {
@@ -176,8 +183,38 @@ impl Task {
             };
             renewal = None;
             let is_granted = self.take_result(generation, sent, result);
-            due = sent + if is_granted { PERIOD.min(self.options.lease() / 4) } else { RETRY };
+            due = sent + if is_granted { self.period() } else { RETRY };
+            if is_granted {
+                self.interim_due = due;
+            }
         }
+    }
+
+    fn period(&self) -> Duration {
+        PERIOD.min(self.options.lease() / 4)
+    }
+
+    /// Keeps the lease while new terms wait for their write. Their own renewal reports failures.
+    fn renew_interim(&mut self) {
+        if let Some((task, generation, sent)) = self.interim.take_if(|(task, ..)| task.is_finished())
+            && let Some(Ok(Ok((_, response)))) = task.now_or_never()
+        {
+            self.fencing.change(|lease| lease.respond_interim(generation, sent, &response, now()));
+        }
+        let sent = now();
+        if self.interim.is_some() || sent < self.interim_due {
+            return;
+        }
+        let cluster_id = self.fencing.cluster_id.lock().clone();
+        let request = {
+            let lease = self.fencing.lease.lock();
+            lease.interim_request().map(|terms| self.request_for(terms, &lease, &cluster_id))
+        };
+        let Some(request) = request else { return };
+        let generation = request.generation;
+        let call = renewal::renew(Arc::clone(&self.masters), None, request);
+        self.interim = Some((AbortOnDropHandle::new(tokio::spawn(call)), generation, sent));
+        self.interim_due = sent + self.period();
     }
 
     fn drive_watchdog(&mut self) {
@@ -233,14 +270,17 @@ impl Task {
     }
 
     fn request(&self, lease: &Lease, cluster_id: &str) -> Option<LeaseRequest> {
-        let terms = lease.request()?;
+        lease.request().map(|terms| self.request_for(terms, lease, cluster_id))
+    }
+
+    fn request_for(&self, terms: &Terms, lease: &Lease, cluster_id: &str) -> LeaseRequest {
         let pods = lease.pods().iter().filter(|(uid, _)| terms.pods.contains(*uid)).map(|(uid, pod)| ObjectRef {
             resource: "pods".to_owned(),
             namespace: pod.namespace.clone(),
             name: pod.name.clone(),
             uid: uid.clone(),
         });
-        Some(LeaseRequest {
+        LeaseRequest {
             node_name: self.node.clone(),
             cluster_id: cluster_id.to_owned(),
             generation: terms.generation,
@@ -248,7 +288,7 @@ impl Task {
             wait_ms: terms.wait.map(|wait| wait.as_millis() as u64),
             instance: self.fencing.instance.lock().clone(),
             obeyed_term: *self.fencing.obeyed_term.lock(),
-        })
+        }
     }
 
     /// Returns whether the lease was granted.

@@ -15,6 +15,9 @@
 //! ```
 //!
 //! After a stop the terms keep their wait, so that the Pods can still fail over.
+//!
+//! New terms need a write, which on slow disks outlasts the lease. Meanwhile the confirmed terms are renewed too.
+//! Their grant proves as much as any: the record was not suspended when the request was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -140,6 +143,8 @@ pub struct State {
 #[derive(Debug)]
 pub struct Lease {
     state: State,
+    /// The last terms that a master confirmed to this process.
+    confirmed: Option<Terms>,
     length: Duration,
     /// The watchdog was found armed without a state, so nothing is known to allow disarming it.
     blind: bool,
@@ -154,7 +159,16 @@ impl Lease {
     pub fn new(length: Duration, generation: u64, found_armed: bool) -> Self {
         let state = State { terms: Terms { generation, ..Terms::default() }, ..State::default() };
         let rearm_at = Duration::ZERO;
-        Self { state, length, blind: found_armed, disarmed: false, rearm_at, leaving: false, hurry: false }
+        Self {
+            state,
+            confirmed: None,
+            length,
+            blind: found_armed,
+            disarmed: false,
+            rearm_at,
+            leaving: false,
+            hurry: false,
+        }
     }
 
     /// Continues an earlier agent's lease. New options apply only after its wait has been withdrawn.
@@ -319,6 +333,29 @@ impl Lease {
         (is_needed && !matches!(self.state.phase, Phase::Stopping(_))).then_some(&self.state.terms)
     }
 
+    /// The confirmed terms, to be renewed while newer ones are not. A wait that is being withdrawn is not extended.
+    pub fn interim_request(&self) -> Option<&Terms> {
+        let wait = self.state.terms.wait?;
+        let is_needed = self.state.unconfirmed && matches!(self.state.phase, Phase::Timed(_));
+        self.confirmed.as_ref().filter(|terms| is_needed && terms.wait.is_none_or(|confirmed| confirmed == wait))
+    }
+
+    /// As [`Self::respond`], for [`Self::interim_request`]. It can extend the lease, and starts no Pod.
+    pub fn respond_interim(&mut self, generation: u64, sent: Duration, response: &Response, now: Duration) {
+        self.tick(now);
+        if let (Response::Recorded { granted: true, revoked }, Phase::Timed(end)) = (response, self.state.phase)
+            && self.interim_request().is_some_and(|terms| terms.generation == generation)
+        {
+            self.state.phase = Phase::Timed(end.max(sent + self.length));
+            for uid in revoked {
+                if let Some(pod) = self.state.pods.get_mut(uid).filter(|pod| pod.active) {
+                    pod.revoked = true;
+                    pod.stop();
+                }
+            }
+        }
+    }
+
     /// Whether something waits for the next renewal, once.
     pub fn take_hurry(&mut self) -> bool {
         std::mem::take(&mut self.hurry)
@@ -348,6 +385,7 @@ impl Lease {
 
     fn confirm(&mut self, revoked: &[String]) {
         (self.state.unconfirmed, self.blind) = (false, false);
+        self.confirmed = Some(self.state.terms.clone());
         let terms = &self.state.terms;
         for (uid, pod) in &mut self.state.pods {
             let is_listed = terms.pods.contains(uid);

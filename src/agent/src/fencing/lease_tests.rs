@@ -282,6 +282,24 @@ fn a_slow_arming_waits_for_a_fresh_grant() {
     assert_eq!((lease.command(), lease.release("a")), (Some(Command::Disarm), None));
 }
 
+#[test]
+fn a_slow_write_of_new_terms_stops_no_pod_and_starts_none() {
+    let mut lease = running();
+    assert_eq!(lease.interim_request(), None);
+    lease.assign("b", Intent::Cover);
+    lease.renew(1);
+    let generation = lease.interim_request().unwrap().generation;
+    lease.respond_interim(generation, at(15), &recorded(true, &[]), at(16));
+    lease.respond_interim(generation, at(17), &recorded(false, &[]), at(17));
+    lease.respond_interim(generation, at(18), &Response::Stale(generation + 1), at(18));
+    assert_eq!(lease.command(), Some(Command::PingUntil(at(40))));
+    assert_eq!(["a", "b"].map(|uid| lease.gate(uid, at(30))), [Some(Gate::Open), Some(Gate::Waiting)]);
+    lease.respond_interim(generation, at(30), &recorded(true, &["a"]), at(30));
+    assert_eq!(lease.release("a"), Some(Release::Force));
+    lease.watchdog_failed(at(31));
+    assert_eq!(lease.interim_request(), None);
+}
+
 /// A node, its watchdog and the masters' record, with messages that are lost, delayed and reordered.
 struct World {
     lease: Lease,
@@ -310,7 +328,10 @@ impl World {
             5 if random.random_bool(0.1) => self.lease.watchdog_failed(self.now),
             6 if random.random_bool(0.2) => self.now += at(random.random_range(0..30_u64)),
             7..=9 => self.now += Duration::from_millis(random.random_range(0..1500_u64)),
-            10..=13 => self.requests.extend(self.lease.request().map(|terms| (terms.clone(), self.now))),
+            10..=13 => {
+                let due = self.lease.request().into_iter().chain(self.lease.interim_request());
+                self.requests.extend(due.map(|terms| (terms.clone(), self.now)));
+            }
             14..=20 if !self.requests.is_empty() => {
                 let (terms, sent) = self.requests.swap_remove(random.random_range(0..self.requests.len()));
                 let response = self.serve(&terms, random.random_bool(0.7));
@@ -320,6 +341,7 @@ impl World {
                 let index = random.random_range(0..self.responses.len());
                 let (generation, sent, response) = self.responses.swap_remove(index);
                 if random.random_bool(0.9) {
+                    self.lease.respond_interim(generation, sent, &response, self.now);
                     self.lease.respond(generation, sent, &response, self.now);
                 }
             }
