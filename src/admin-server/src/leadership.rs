@@ -163,7 +163,11 @@ pub(crate) fn election(store: &RaftStore, readiness: Option<&Readiness>, term: T
         let start = Instant::now().checked_sub(change.age + *gap);
         readiness.is_none_or(|readiness| start.is_some_and(|start| readiness.had_quorum_until(start)))
     };
-    Some(note(&store.status(), &change, store.write_gaps().get(&term).copied().filter(is_whole)))
+    let mut event = note(&store.status(), &change, store.write_gaps().get(&term).copied().filter(is_whole));
+    if let Some(reason) = store.transfer_reason(term) {
+        event.message.push_str(&format!("; the former leader resigned because {reason}"));
+    }
+    Some(event)
 }
 
 fn note(status: &Status, change: &LeaderChange, write_gap: Option<Duration>) -> EventNote {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::cgroup;
 use crate::readiness::{PATIENCE, Readiness};
 
 /// Between two looks at the verdict. Load balancers get as long to notice it, before clients are sent to them.
@@ -34,7 +35,10 @@ impl Fitness {
     /// Sends clients elsewhere while this master is unfit. Never returns.
     pub async fn follow(self: Arc<Self>, api: Arc<Api>, closes_connections: bool) {
         let (mut was_due, mut logged): (bool, Option<Unfit>) = (false, None);
+        let mounts = cgroup::cpu_mounts();
         loop {
+            // The limit can change while the master runs.
+            self.store.set_cpu_limit(cgroup::cpu_limit(&mounts, |path| std::fs::read_to_string(path).ok()));
             sleep(PERIOD).await;
             let verdict = self.store.unfit();
             let since = *self.unfit_since.lock();

@@ -5,6 +5,7 @@ pub mod access;
 pub mod agent_address;
 pub mod announce;
 pub mod ceph;
+mod cgroup;
 mod compat;
 pub mod error;
 pub mod fitness;

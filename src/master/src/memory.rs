@@ -46,16 +46,9 @@ fn limit_from(mounts: &[Mount], read: impl Fn(&Path) -> String) -> Option<u64> {
 
 /// The limit under one mount; format of `groups`: cgroups(7).
 fn cgroup_limit(mount: &Mount, groups: &str, read: &impl Fn(&Path) -> String) -> Option<u64> {
-    let (controller, files): (&str, &[&str]) = match mount.file_system.as_str() {
-        "cgroup2" => ("", &["memory.max", "memory.high"]),
-        "cgroup" => ("memory", &["memory.limit_in_bytes"]),
-        _ => return None,
-    };
-    let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let (_, group) = groups.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
-    // A container's mount begins at its own cgroup.
-    let directories = Path::new(group).strip_prefix(&mount.root).ok()?.ancestors();
-    let paths = directories.flat_map(|directory| files.iter().map(move |file| mount.point.join(directory).join(file)));
+    let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    let directories = crate::cgroup::directories(mount, groups, "memory")?;
+    let paths = directories.into_iter().flat_map(|directory| files.map(|file| directory.join(file)));
     paths.filter_map(|path| read(&path).trim().parse().ok()).min()
 }
 

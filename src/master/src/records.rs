@@ -6,7 +6,7 @@ use barque_api::world::World;
 use barque_raft::RaftStore;
 use barque_store::{Op, Precondition, RequestId, Store, StoreError, Txn, TxnOutcome};
 
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Commits a transaction; false if a precondition failed.
 pub async fn commit(

@@ -1,5 +1,6 @@
 //! How long something takes, smoothed over its recent past.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -9,6 +10,10 @@ use tokio::time::Instant;
 const WEIGHT: u32 = 8;
 /// For how many times its own length an outlier is expected again: the syncs of one election.
 const OUTLIER_LIFETIME: u32 = 4;
+/// For how long [`Delays`] remembers one.
+const DELAY_WINDOW: Duration = Duration::from_secs(20);
+/// Shorter delays are not remembered, which bounds their number.
+const MIN_DELAY: Duration = Duration::from_millis(50);
 
 /// A duration that is measured again and again.
 #[derive(Debug, Default)]
@@ -27,7 +32,7 @@ pub struct Measured {
 
 impl Measured {
     /// What the next value is likely to be. A long one may begin a lasting change, so it
-    /// counts at once. But on an idle master no other follows, so it soon counts only as far
+    /// counts at once. But no other may follow, so it soon counts only as far
     /// as the earlier ones confirm it.
     pub(crate) fn expected(self) -> Duration {
         if self.age < self.last.saturating_mul(OUTLIER_LIFETIME) {
@@ -50,6 +55,23 @@ impl Smoothed {
     #[must_use]
     pub fn get(&self) -> Option<Measured> {
         (*self.0.lock()).map(|(measured, at)| Measured { age: at.elapsed(), ..measured })
+    }
+}
+
+/// The recent delays of something that is done one at a time.
+#[derive(Debug, Default)]
+pub(crate) struct Delays(VecDeque<(Instant, Duration)>);
+
+impl Delays {
+    pub fn note(&mut self, now: Instant, delay: Duration) {
+        self.0.retain(|(at, _)| now - *at < DELAY_WINDOW);
+        if delay >= MIN_DELAY {
+            self.0.push_back((now, delay));
+        }
+    }
+
+    pub fn recent(&self, now: Instant) -> impl Iterator<Item = Duration> {
+        self.0.iter().filter(move |(at, _)| now - *at < DELAY_WINDOW).map(|(_, delay)| *delay)
     }
 }
 

@@ -142,7 +142,7 @@ pub struct Timings {
     pub keep_alive_interval: Duration,
     /// Without an answer to a ping for that long, a connection is given up.
     pub keep_alive_timeout: Duration,
-    /// A leader whose disk does not finish a write for that long hands over.
+    /// A leader whose disk does not finish a write for that long hands over, if a quorum is faster.
     pub slow_disk: Duration,
 }
 
@@ -288,7 +288,7 @@ impl Default for Placement {
 /// How long openraft waits for the response to a heartbeat, at least.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(2);
 /// The same for a vote. Longer than any adaptive lease.
-const VOTE_DEADLINE: Duration = Duration::from_secs(10);
+const VOTE_DEADLINE: Duration = Duration::from_secs(15);
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

@@ -65,8 +65,8 @@ pub struct DutyContext {
     pub world: World,
 }
 
-/// How long [`DutyContext::commit`] waits for the outcome.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long [`DutyContext::commit`] waits for the outcome. On slow disks a write takes several syncs of 5 s.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Between two attempts, while nothing can be written.
 const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 

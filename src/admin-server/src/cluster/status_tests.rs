@@ -49,6 +49,17 @@ fn a_hung_disk_and_a_cut_link_leave_no_voter_to_spare() {
 }
 
 #[test]
+fn slow_disks_are_named_once_writes_wait_for_them() {
+    let members = [1, 2, 3].map(|id| member(id, MemberRole::Voter));
+    let mut slow = survey(&members, &[told(1, "leader", 9), told(2, "follower", 9), told(3, "follower", 9)]);
+    let sync = barque_raft::Measured { last: std::time::Duration::from_millis(2500), ..Default::default() };
+    for (id, expected) in [(2, vec![]), (3, vec!["writes finish late: a disk sync takes up to 2.5 s on m2, m3"])] {
+        slow.descriptions.get_mut(&MasterId(id)).unwrap().sync = Some(sync);
+        assert_eq!(compose("c", MasterId(1), 1, &slow).problems, expected);
+    }
+}
+
+#[test]
 fn a_healthy_cluster_has_no_problems() {
     let members = [1, 2, 3].map(|id| member(id, MemberRole::Voter));
     let status = status(&members, &[told(1, "follower", 90), told(2, "leader", 100), told(3, "follower", 100)]);

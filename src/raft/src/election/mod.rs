@@ -43,7 +43,8 @@ impl Core {
         let peers: Vec<Latency> = links.filter(|link| link.is_up()).map(|link| link.latency.get()).collect();
         // The sync in progress counts: it may be the first slow one.
         let sync = self.log.writing_for().max(self.log.sync_time().unwrap_or_default().expected());
-        Timeouts::new(&self.timings, Latency::of_quorum(voters.len(), &peers, sync))
+        let timeouts = Timeouts::new(&self.timings, Latency::of_quorum(voters.len(), &peers, sync));
+        if self.is_short_of_cpu() { timeouts.starved() } else { timeouts }
     }
 
     /// The timeouts for a leadership transfer. A slow disk counts only if both masters

@@ -52,7 +52,9 @@ fn failover(seed: u64, real: Latency, measured: &Timeouts) -> Duration {
 
 #[test]
 fn a_leader_is_elected_soon_with_slow_disks_or_long_round_trips() {
-    for (round_trip, sync, limit) in [(1, 1, 620), (1, 200, 2_000), (1, 500, 5_000), (150, 5, 5_000)] {
+    for (round_trip, sync, limit) in
+        [(1, 1, 620), (1, 200, 2_000), (1, 500, 5_000), (1, 5_000, 11_000), (150, 5, 5_000)]
+    {
         let (real, measured) = (latency(round_trip, sync), timeouts(round_trip, sync));
         let late = (0..1000).filter(|seed| failover(*seed, real, &measured) > ms(limit)).count();
         assert!(late <= 20, "{late} of 1000 took over {limit} ms with {real:?}");
@@ -254,4 +256,13 @@ fn the_longer_lease_ends_with_the_loss_or_with_the_leader() {
         follower.hear(term, heartbeats, 50);
         assert_eq!(follower.timer.full_lease(&with_delays([true, true])), ms(lease), "{heartbeats} in term {term}");
     }
+}
+
+#[test]
+fn masters_that_are_short_of_cpu_time_wait_out_a_pause() {
+    let (follower, timeouts) = (Follower::after_heartbeats(200), timeouts(1, 1).starved());
+    assert_eq!(follower.early_wait(&timeouts, 1), None);
+    assert!(follower.timer.is_leased(follower.heard + ms(2999), &timeouts));
+    assert_eq!(follower.timer.deadline(&timeouts, false, 0.0), follower.heard + ms(3150));
+    assert_eq!(timeouts.leader_lease(), ms(3000));
 }

@@ -12,7 +12,9 @@ use crate::options::Timings;
 /// Longer round trips are a fault, and stretch no timeout further.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 /// The same for syncs of the log.
-const MAX_SYNC: Duration = Duration::from_secs(2);
+const MAX_SYNC: Duration = Duration::from_secs(5);
+/// The pause that a master allows for while it is short of CPU time. It would be no better a leader.
+const STARVED_PAUSE: Duration = Duration::from_secs(3);
 /// Failed elections double the election timeout at most so often.
 const MAX_DOUBLINGS: u32 = 4;
 /// Backoff alone makes no election timeout longer than this.
@@ -59,6 +61,8 @@ impl Latency {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
     pub heartbeat: Duration,
+    /// How long a master may be silent for lack of CPU time.
+    pub pause: Duration,
     election_min: Duration,
     election_max: Duration,
     round_trip: Duration,
@@ -71,6 +75,7 @@ impl Timeouts {
     pub fn new(timings: &Timings, latency: Latency) -> Self {
         Self {
             heartbeat: timings.heartbeat,
+            pause: Duration::ZERO,
             election_min: timings.election_min,
             election_max: timings.election_max,
             round_trip: latency.round_trip.min(MAX_ROUND_TRIP),
@@ -78,6 +83,11 @@ impl Timeouts {
             sync: latency.sync.min(MAX_SYNC),
             delayed: latency.delayed,
         }
+    }
+
+    /// The same on a master that is short of CPU time.
+    pub fn starved(self) -> Self {
+        Self { pause: STARVED_PAUSE, ..self }
     }
 
     /// For a request that needs no disk, or a new connection; `floor` on one site.
@@ -103,7 +113,7 @@ impl Timeouts {
 
     /// After a message of its leader, a follower refuses other candidates so long.
     pub fn follower_lease(&self) -> Duration {
-        self.election_max.max(self.round_trip * 3)
+        self.election_max.max(self.round_trip * 3).max(self.pause)
     }
 
     /// The follower lease while the leader's messages are often late. It is longer only if
@@ -118,7 +128,7 @@ impl Timeouts {
         let Timings { heartbeat, election_min, election_max, .. } = Timings::default();
         let is_default =
             (self.heartbeat, self.election_min, self.election_max) == (heartbeat, election_min, election_max);
-        is_default.then(|| election_min.max(self.round_trip * 3))
+        (is_default && self.pause.is_zero()).then(|| election_min.max(self.round_trip * 3))
     }
 
     /// From the last of regular heartbeats to a pre-vote, for a `turn` from 0 to 1. It
@@ -133,7 +143,7 @@ impl Timeouts {
     /// next one arrives, and a follower is silent while it syncs a vote or a
     /// truncation. The peak is used so that a sudden rise costs no election.
     pub fn leader_lease(&self) -> Duration {
-        self.election_max.max(self.peak_round_trip * 4 + self.sync * 2)
+        self.election_max.max(self.peak_round_trip * 4 + self.sync * 2).max(self.pause)
     }
 
     /// From the end of the lease to a pre-vote, and between two of them.

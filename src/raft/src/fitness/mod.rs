@@ -2,6 +2,9 @@
 //! sends the verdict with its description. Readiness, metrics, the status, restarts and leader placement use it.
 
 pub(crate) mod contact;
+pub(crate) mod cpu;
+pub(crate) mod disks;
+pub(crate) mod pressure;
 pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
@@ -14,17 +17,17 @@ use barque_store::MasterId;
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 
+use self::disks::{Disks, MAX_WRITE};
+use self::pressure::Pressure;
 use self::survey::Survey;
 use self::verdict::{Signs, Unfit};
 use crate::store::Core;
 use crate::store::beginning::Stage;
 use crate::store::describe::Description;
-use crate::store::status::MemberStatus;
+use crate::store::status::{MemberStatus, majority};
 
 /// The header of a description that holds the verdict. Versions up to 0.3.0 send none.
 const HEADER: &str = "barque-unfit";
-/// The longest that a fit master takes for a write to its log.
-const MAX_WRITE: Duration = Duration::from_secs(3);
 /// Between two requests for the members' synced indexes.
 const SYNC_POLL: Duration = Duration::from_millis(50);
 
@@ -35,7 +38,7 @@ pub(crate) fn of_peer(headers: &MetadataMap, description: &Description, unsynced
         return serde_json::from_slice(header.as_bytes()).unwrap_or(Some(Unfit::Other));
     }
     let defect = lacks_data(description.stage).or(description.leader.is_none().then_some(Unfit::OutOfSync));
-    Signs { defect, write_time: unsynced_for, ..Signs::default() }.verdict(MAX_WRITE, Duration::MAX)
+    defect.or((unsynced_for > MAX_WRITE).then_some(Unfit::DiskStalled))
 }
 
 fn lacks_data(stage: Stage) -> Option<Unfit> {
@@ -48,15 +51,13 @@ impl Core {
         let defect = lacks_data(self.beginning.stage())
             .or_else(|| self.doubt().map(|_| Unfit::Untrusted))
             .or(self.disk.is_exhausted().then_some(Unfit::DiskFull))
-            .or(self.log.has_failed().then_some(Unfit::DiskFailed));
-        // A disk on which each write stalls is not fit between two of them.
-        let recent = self.log.sync_time().filter(|it| it.age <= MAX_WRITE).map_or(Duration::ZERO, |it| it.last);
+            .or(self.log.has_failed().then_some(Unfit::DiskFailed))
+            .or_else(|| self.disks().is_stalled().then_some(Unfit::DiskStalled));
         let (silence, reads_failing) = {
             let (contact, now) = (self.contact.lock(), Instant::now());
             (contact.silence(now), contact.reads_failing(now))
         };
-        Signs { defect, write_time: self.log.writing_for().max(recent), silence, reads_failing }
-            .verdict(MAX_WRITE, self.timeouts().leader_change())
+        Signs { defect, silence, reads_failing }.verdict(self.timeouts().leader_change())
     }
 
     /// The same for any member, as it last reported.
@@ -64,7 +65,22 @@ impl Core {
         if id == self.id { self.unfit() } else { self.observed.unfit(id) }
     }
 
+    pub(crate) fn disks(&self) -> Disks {
+        let voters = self.voters();
+        Disks {
+            writing_for: self.log.writing_for(),
+            sync: self.log.sync_time().unwrap_or_default(),
+            peers: voters.iter().filter_map(|id| self.observed.disk(*id)).collect(),
+            quorum: majority(voters.len()),
+        }
+    }
+
+    pub(crate) fn is_short_of_cpu(&self) -> bool {
+        self.cpu.lock().is_short(Instant::now())
+    }
+
     pub(crate) fn send_verdict(&self, headers: &mut MetadataMap) {
+        Pressure { peak_sync: self.log.peak_sync(), short_of_cpu: self.is_short_of_cpu() }.write(headers);
         headers.insert(HEADER, serde_json::json!(self.unfit()).to_string().parse().expect("the names are ASCII"));
     }
 
@@ -112,6 +128,9 @@ impl Core {
 
     fn survey_of(&self, descriptions: BTreeMap<MasterId, Description>) -> Survey {
         let verdicts = descriptions.keys().filter_map(|id| Some((*id, self.verdict_on(*id)?))).collect();
-        Survey { members: self.status().members, descriptions, verdicts }
+        let is_short =
+            |id: &MasterId| if *id == self.id { self.is_short_of_cpu() } else { self.observed.is_short_of_cpu(*id) };
+        let short_of_cpu = descriptions.keys().copied().filter(is_short).collect();
+        Survey { members: self.status().members, descriptions, verdicts, short_of_cpu }
     }
 }

@@ -23,12 +23,14 @@ pub struct Survey {
     pub descriptions: BTreeMap<MasterId, Description>,
     /// Those among them that are unfit.
     pub verdicts: BTreeMap<MasterId, Unfit>,
+    /// Those among them that have a low CPU limit, or often wait for a CPU.
+    pub short_of_cpu: BTreeSet<MasterId>,
 }
 
 impl Survey {
     /// One in which all members that respond are fit.
     pub fn new(members: Vec<MemberStatus>, descriptions: BTreeMap<MasterId, Description>) -> Self {
-        Self { members, descriptions, verdicts: BTreeMap::new() }
+        Self { members, descriptions, verdicts: BTreeMap::new(), short_of_cpu: BTreeSet::new() }
     }
 
     /// Why a member is unfit; `None` if it is fit.

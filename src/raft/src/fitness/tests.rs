@@ -74,10 +74,10 @@ fn an_election_makes_nobody_unfit_however_the_timings_are_tuned() {
     let usual = Timeouts::new(&Timings::default(), Latency::default());
     for timeouts in [usual, Timeouts::new(&slow, Latency::default()), Timeouts::new(&Timings::default(), far)] {
         let silence = timeouts.lossy_lease() + timeouts.pre_vote(1.0) + timeouts.election(0, 1.0);
-        assert_eq!(Signs { silence, ..Signs::default() }.verdict(MAX_WRITE, timeouts.leader_change()), None);
+        assert_eq!(Signs { silence, ..Signs::default() }.verdict(timeouts.leader_change()), None);
     }
     let isolated = Signs { silence: SECOND * 4, ..Signs::default() };
-    assert_eq!(isolated.verdict(MAX_WRITE, usual.leader_change()), Some(Unfit::OutOfSync));
+    assert_eq!(isolated.verdict(usual.leader_change()), Some(Unfit::OutOfSync));
 }
 
 #[test]

@@ -39,10 +39,8 @@ impl Unfit {
 /// What a master knows of itself. The default is a fit one.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Signs {
-    /// What needs no timer.
+    /// What is wrong with its data or its disk.
     pub defect: Option<Unfit>,
-    /// The time of the log's write in progress, or of one that has just ended.
-    pub write_time: Duration,
     /// Time without a message of a leader, or on a leader without a quorum's response.
     pub silence: Duration,
     /// For how long linearizable reads have been tried in vain.
@@ -51,9 +49,8 @@ pub(crate) struct Signs {
 
 impl Signs {
     /// `max_election` is the longest that an ordinary change of the leader takes.
-    pub fn verdict(&self, max_write: Duration, max_election: Duration) -> Option<Unfit> {
-        let stalled = (self.write_time > max_write).then_some(Unfit::DiskStalled);
+    pub fn verdict(&self, max_election: Duration) -> Option<Unfit> {
         let out_of_sync = (self.silence.max(self.reads_failing) > max_election).then_some(Unfit::OutOfSync);
-        self.defect.or(stalled).or(out_of_sync)
+        self.defect.or(out_of_sync)
     }
 }

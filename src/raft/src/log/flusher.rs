@@ -321,7 +321,7 @@ impl Flusher {
         if let (Err(error), false) = (&result, self.shared.has_failed()) {
             error!(%error, "the log's disk cannot be written");
         }
-        self.end_write(false, &result);
+        self.end_write(true, &result);
     }
 
     fn end_write(&mut self, was_sync: bool, result: &io::Result<()>) {

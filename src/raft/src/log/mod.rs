@@ -36,7 +36,7 @@ use crate::log::cache::{Cache, size_of};
 use crate::log::db::{Contents, Paths, VoteRow, entry_key};
 use crate::log::flusher::Command;
 use crate::log::milestones::Milestones;
-use crate::measure::{Measured, Smoothed};
+use crate::measure::{Delays, Measured, Smoothed};
 use crate::options::Bounds;
 use crate::preflight::Scan;
 use crate::types::{Entry, LogId, TypeConfig, Vote, term_of};
@@ -86,6 +86,7 @@ pub(crate) struct LogShared {
     writing_since: Mutex<Option<Instant>>,
     last_write_failed: AtomicBool,
     syncs: Smoothed,
+    slow_syncs: Mutex<Delays>,
     closed: CancellationToken,
 }
 
@@ -171,11 +172,19 @@ impl LogShared {
     pub fn write_ended(&self, synced: bool) {
         let began = self.writing_since.lock().take();
         if let Some(began) = began.filter(|_| synced) {
-            self.syncs.note(began.elapsed());
+            let now = Instant::now();
+            self.slow_syncs.lock().note(now, now - began);
+            self.syncs.note(now - began);
         }
     }
 
-    /// How long synced writes take.
+    /// The longest of the recent syncs and the write in progress.
+    pub fn peak_sync(&self) -> Duration {
+        let writing = self.writing_for();
+        self.slow_syncs.lock().recent(Instant::now()).fold(writing, Duration::max)
+    }
+
+    /// How long synced writes and probes take.
     pub fn sync_time(&self) -> Option<Measured> {
         self.syncs.get()
     }
@@ -320,6 +329,7 @@ impl LogStore {
             writing_since: Mutex::new(None),
             last_write_failed: AtomicBool::new(false),
             syncs: Smoothed::default(),
+            slow_syncs: Mutex::default(),
             closed: CancellationToken::new(),
         });
         let flusher = flusher::start(Arc::clone(&shared), tail)

@@ -54,6 +54,8 @@ const RECONNECT: Backoff = Backoff::new(Duration::from_millis(5), Duration::from
 /// Metadata of a forwarded request whose sender needs no objects in the reply:
 /// it takes them from its own state. Others get them.
 pub(crate) const LEAN: &str = "barque-lean-reply";
+/// Metadata of an automatic leadership transfer. Versions up to 0.4.0 send none.
+pub(crate) const TRANSFER_REASON: &str = "barque-transfer-reason";
 
 /// A gRPC client over a link.
 pub type Client = PeersClient<Transport>;
@@ -128,6 +130,8 @@ pub struct Link {
     /// For forwarded writes, which may be large: nothing else waits behind them.
     writes: Line,
     pub(crate) latency: PeerLatency,
+    /// Set during an automatic leadership transfer, whose messages openraft sends.
+    pub(crate) transfer_reason: RwLock<Option<MetadataValue<Ascii>>>,
     heartbeats_paused: AtomicBool,
     kick: Notify,
     stop: CancellationToken,
@@ -178,6 +182,7 @@ impl Link {
             short: Line::default(),
             writes: Line::default(),
             latency: PeerLatency::default(),
+            transfer_reason: RwLock::default(),
             heartbeats_paused: AtomicBool::new(false),
             kick: Notify::new(),
             stop: CancellationToken::new(),

@@ -34,7 +34,7 @@ use crate::format::{self, AppendResponse, Decoded, Format};
 use crate::log::cache::size_of;
 use crate::peers::common::CommonEnds;
 use crate::peers::deadlines::stalled;
-use crate::peers::link::{Client, Link};
+use crate::peers::link::{Client, Link, TRANSFER_REASON};
 use crate::peers::links::Links;
 use crate::peers::together;
 use crate::retention::Retention;
@@ -49,8 +49,8 @@ const CONNECT_PATIENCE: Duration = Duration::from_millis(200);
 /// A vote waits less: others can answer.
 const VOTE_PATIENCE: Duration = Duration::from_millis(50);
 /// A peer that acknowledges nothing for that long, though its connection
-/// lives, is asked again (its disk may be full or very slow).
-const STALLED: Duration = Duration::from_secs(10);
+/// lives, is asked again (its disk may be full or hung). An entry may wait for two slow syncs.
+const STALLED: Duration = Duration::from_secs(15);
 /// The same for a leader that takes silence for consent.
 const CONSENT: Duration = Duration::from_millis(100);
 /// Pause after a stream or a vote request that the peer did not want at all.
@@ -322,8 +322,11 @@ impl RaftNetworkV2<C> for PeerNetwork {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
         let mut client = self.client(VOTE_PATIENCE).await?;
-        let reply =
-            within(&option, client.transfer_leader(raft_envelope(&req)).map_err(|status| rpc_error(&status))).await?;
+        let mut request = tonic::Request::new(raft_envelope(&req));
+        if let Some(reason) = self.link.transfer_reason.read().clone() {
+            request.metadata_mut().insert(TRANSFER_REASON, reason);
+        }
+        let reply = within(&option, client.transfer_leader(request).map_err(|status| rpc_error(&status))).await?;
         raft_content(reply.get_ref()).map_err(|status| rpc_error(&status))
     }
 

@@ -402,6 +402,7 @@ impl Peers for PeerService {
         let rpc: TransferLeaderRequest<C> = raft_content(request.get_ref())?;
         speaks_for(&self.core, sender, rpc.from_leader())?;
         self.core.elects()?;
+        self.core.note_transfer(Term(rpc.from_leader().leader_id.term), request.metadata());
         let answer = candidacy::stand(&self.core, rpc).await.map_err(|error| fatal(&error))?;
         Ok(Response::new(raft_envelope(&answer)))
     }

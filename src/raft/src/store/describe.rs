@@ -16,7 +16,7 @@ use tonic::metadata::MetadataMap;
 use tracing::error;
 
 use crate::epoch::Epoch;
-use crate::fitness::{self, verdict::Unfit};
+use crate::fitness::{self, disks::PeerDisk, pressure::Pressure, verdict::Unfit};
 use crate::measure::{Measured, Smoothed};
 use crate::store::Core;
 use crate::store::beginning::Stage;
@@ -198,6 +198,7 @@ struct Peer {
     told: Option<(Description, Instant)>,
     round_trip: Arc<Smoothed>,
     unfit: Option<Unfit>,
+    pressure: Pressure,
     /// Its synced index while that is below the committed one, and since when it has been there.
     unsynced: Option<(u64, Instant)>,
 }
@@ -213,12 +214,26 @@ impl Observed {
         let behind = told.acknowledged.get(&peer).copied().filter(|synced| *synced < told.next_committed_index);
         entry.unsynced = behind.map(|at| entry.unsynced.filter(|old| old.0 == at).unwrap_or((at, Instant::now())));
         entry.unfit = fitness::of_peer(headers, &told, entry.unsynced.map_or(Duration::ZERO, |it| it.1.elapsed()));
+        entry.pressure = Pressure::read(headers).unwrap_or_default();
         entry.told = Some((told, Instant::now()));
     }
 
     /// A peer's last verdict.
     pub fn unfit(&self, peer: MasterId) -> Option<Unfit> {
         self.0.lock().get(&peer)?.unfit
+    }
+
+    /// A peer's disk, if it has reported a sync and still responds.
+    pub fn disk(&self, peer: MasterId) -> Option<PeerDisk> {
+        let peers = self.0.lock();
+        let entry = peers.get(&peer)?;
+        let (told, at) = entry.told.as_ref().filter(|(_, at)| at.elapsed() < FRESH)?;
+        let sync = told.sync?;
+        Some(PeerDisk { peak: entry.pressure.peak_sync.max(sync.last), synced_ago: sync.age + at.elapsed() })
+    }
+
+    pub fn is_short_of_cpu(&self, peer: MasterId) -> bool {
+        self.0.lock().get(&peer).is_some_and(|peer| peer.pressure.short_of_cpu)
     }
 
     fn retain(&self, members: &[MasterId]) {

@@ -19,6 +19,7 @@ use tracing::{error, warn};
 
 use crate::epoch::Epoch;
 use crate::store::Core;
+use crate::store::placement::Reason;
 use crate::store::status::majority;
 use crate::types::MemberRole;
 
@@ -144,7 +145,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             core.differs_from_leader.store(false, Ordering::Relaxed);
         } else if is_due {
             let heir = heirs[transfers.attempts % heirs.len()];
-            if let Err(error) = core.hand_to(heir, TRANSFER_TIMEOUT).await {
+            if let Err(error) = core.resign(vec![heir], Reason::Unfit, TRANSFER_TIMEOUT).await {
                 warn!(transferee = %heir, %error, "this diverged master could not transfer leadership");
             }
         }

@@ -11,10 +11,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
-use crate::fitness::verdict::Unfit;
+use crate::fitness::disks::{HUNG_WRITE, MAX_WRITE};
 use crate::log::Growth;
 use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
+use crate::store::placement::Reason;
 use crate::store::{Core, STOPPED_CHECK};
 use crate::types::{LogId, Raft};
 
@@ -196,29 +197,34 @@ pub(crate) async fn watch_disk(core: Arc<Core>) {
     }
 }
 
-/// Hands leadership over when the disk is full or does not finish a write. Not
+/// Hands leadership over when the disk is full, fails, or is slower than a quorum's. Not
 /// where its space is looked at: a disk that hangs may not answer that either.
 pub(crate) async fn leave_bad_disk(core: Arc<Core>) {
     let mut tick = core.every(DISK_CHECK);
     loop {
         tick.tick().await;
-        let leads = core.leadership.borrow().leader == Some(core.id);
-        let heirs = if leads && core.disk.is_low() {
+        if core.leadership.borrow().leader != Some(core.id) {
+            continue;
+        }
+        let disks = core.disks();
+        let (heirs, reason) = if core.disk.is_low() {
             // Only to those whose disks are known to have room: the others' may be
             // as full, and a leader that hands over serves no reads meanwhile.
-            heirs_with_room(&core).await
-        } else if leads
-            && (core.log.writing_for() > core.timings.slow_disk || core.unfit().is_some_and(Unfit::is_of_disk))
-        {
-            core.heirs()
+            (heirs_with_room(&core).await, Reason::Unfit)
+        } else if core.log.has_failed() || core.disk.is_exhausted() {
+            (core.heirs(), Reason::Unfit)
+        } else if disks.is_outlier(core.timings.slow_disk.min(MAX_WRITE)) {
+            let mut heirs = core.heirs();
+            heirs.retain(|id| core.observed.disk(*id).is_some_and(|peer| disks.is_slower_than(peer)));
+            (heirs, if disks.write_time() > HUNG_WRITE { Reason::Unfit } else { Reason::SlowDisk })
         } else {
-            Vec::new()
+            continue;
         };
-        if heirs.is_empty() {
+        if heirs.is_empty() || !core.may_resign(reason) {
             continue;
         }
         warn!("the disk is full or stalled; transferring leadership");
-        match core.hand_to_one_of(heirs, HAND_OVER_PAUSE).await {
+        match core.resign(heirs, reason, HAND_OVER_PAUSE).await {
             Ok(heir) => info!(transferee = %heir, "transferred leadership"),
             Err(error) => warn!(%error, "leadership transfer failed"),
         }

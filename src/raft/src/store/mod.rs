@@ -21,6 +21,7 @@ pub mod register;
 pub mod status;
 mod steward;
 mod ticks;
+mod transfers;
 pub(crate) mod witness;
 
 use std::collections::BTreeMap;
@@ -54,6 +55,7 @@ use crate::election::timer::ElectionTimer;
 use crate::epoch::Epoch;
 use crate::error::{OpenError, chain};
 use crate::fitness::contact::Contact;
+use crate::fitness::cpu::Cpu;
 use crate::fitness::survey::Survey;
 use crate::fitness::verdict::Unfit;
 use crate::log::{LogShared, LogStore};
@@ -208,6 +210,8 @@ pub(crate) struct Core {
     pub followed: Mutex<Option<Instant>>,
     /// When it was last in sync with a quorum.
     pub contact: Mutex<Contact>,
+    pub cpu: Mutex<Cpu>,
+    pub transfers: Mutex<transfers::Transfers>,
     /// Read it through [`Core::election_timer`].
     pub election: Mutex<ElectionTimer>,
     /// Cancelled when this master learns that it was removed.
@@ -401,6 +405,8 @@ impl RaftStore {
             heard: Heard::default(),
             followed: Mutex::default(),
             contact: Mutex::default(),
+            cpu: Mutex::default(),
+            transfers: Mutex::default(),
             expelled: CancellationToken::new(),
             condemned: CancellationToken::new(),
             panicked: CancellationToken::new(),
@@ -560,6 +566,11 @@ impl RaftStore {
     #[must_use]
     pub fn unfit(&self) -> Option<Unfit> {
         self.core.unfit()
+    }
+
+    /// Sets the CPU limit of this process. Under a low one, it waits longer for a silent leader.
+    pub fn set_cpu_limit(&self, millicores: Option<u64>) {
+        self.core.cpu.lock().limit_millicores = millicores;
     }
 
     /// Asks all members for their fitness and their links.

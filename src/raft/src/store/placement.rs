@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use barque_store::MasterId;
+use serde::{Deserialize, Serialize};
 
 use crate::measure::Measured;
 use crate::options::Placement;
@@ -51,7 +52,8 @@ impl Facts {
 }
 
 /// Why another one should lead.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
     Witness,
     Unfit,

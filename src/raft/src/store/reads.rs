@@ -209,7 +209,8 @@ impl Core {
     /// Completes when a round has taken too long. Only a slow round looks at the latency.
     async fn round_expired(&self) {
         sleep(ROUND_TIMEOUT).await;
-        sleep(self.timeouts().request(ROUND_TIMEOUT).saturating_sub(ROUND_TIMEOUT)).await;
+        let timeouts = self.timeouts();
+        sleep(timeouts.request(timeouts.pause).saturating_sub(ROUND_TIMEOUT)).await;
     }
 
     async fn round(&self, trace: Option<SpanContext>) -> Option<u64> {

@@ -205,8 +205,12 @@ impl Core {
             return;
         }
         *wish = None;
+        // Nobody serves reads or renews fencing leases while the votes are synced.
+        if !urgent && (self.disks().is_quorum_slow(self.timings.slow_disk) || !self.may_resign(reason)) {
+            return;
+        }
         info!(transferee = %heir, %reason, "transferring leadership");
-        match self.hand_to(heir, WAIT).await {
+        match self.resign(vec![heir], reason, WAIT).await {
             Ok(leads) => info!(transferee = %leads, "transferred leadership"),
             Err(error) => warn!(transferee = %heir, %error, "leadership transfer failed"),
         }

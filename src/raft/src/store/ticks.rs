@@ -92,9 +92,11 @@ pub(crate) async fn run(core: Arc<Core>) {
                 quorum = QuorumCheck::default();
             }
         }
+        let woken = Instant::now();
+        core.cpu.lock().delays.note(woken, woken.saturating_duration_since(next));
         if !leads {
             // After a local stall, the leader's messages may be waiting unread.
-            core.election_timer().regularity.note_event(Instant::now(), next, timeouts.heartbeat);
+            core.election_timer().regularity.note_event(woken, next, timeouts.heartbeat);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use barque_raft::{MembershipError, Options};
-use barque_store::{Leadership, MasterId, Store, StoreError};
+use barque_store::{Leadership, MasterId, Store, StoreError, Term};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -198,6 +198,7 @@ async fn check_slow_disk(tune: fn(&mut Options)) {
     const WRITE: Duration = Duration::from_secs(1);
     let group = Group::start_with(3, tune).await;
     let slow = group.leader().await;
+    let next_term = Term(group.store(slow).status().term.0 + 1);
     group.masters[&slow].disk.slow_down(WRITE);
     // One after the other: what comes meanwhile is written together, at once.
     let mut turns = tokio::time::interval(WRITE + WRITE / 10);
@@ -208,6 +209,8 @@ async fn check_slow_disk(tune: fn(&mut Options)) {
         }
     };
     tokio::time::timeout(PATIENCE, leaves).await.expect("another master leads");
+    let reason = group.running().into_iter().find_map(|id| group.store(id).transfer_reason(next_term));
+    assert_eq!(reason.as_deref(), Some("its disk is slow"));
     revision_of(group.write(slow, put("after", "x")).await.unwrap());
 }
 

@@ -1,6 +1,7 @@
 //! Findings about masters. No I/O.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use barque_admin::findings::Severity::{self, Critical, Info, Warning};
 use barque_admin::findings::{Area, Finding};
@@ -10,6 +11,8 @@ use barque_store::MasterId;
 
 /// Entries that a member may lack without it being a problem.
 const MAX_LAG: u64 = 10_000;
+/// A longer sync is slow.
+const SLOW_SYNC: Duration = Duration::from_secs(2);
 
 pub const MASTER_DOWN: &str = "MasterDown";
 
@@ -124,7 +127,30 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
             );
         }
     }
+    found.extend(of_slow_disks(status, survey));
     found
+}
+
+/// Slow disks that every write waits for. Their masters are fit, because no quorum is faster.
+fn of_slow_disks(status: &ClusterStatus, survey: &Survey) -> Option<Finding> {
+    let fit = survey.members.iter().filter(|it| it.voter && survey.unfit(it.member.id).is_none());
+    let sync_of = |id: MasterId| survey.descriptions.get(&id).and_then(|it| it.sync).unwrap_or_default().last;
+    let (slow, fast): (Vec<&Member>, Vec<&Member>) =
+        fit.map(|it| &it.member).partition(|it| sync_of(it.id) > SLOW_SYNC);
+    let longest = slow.iter().map(|it| sync_of(it.id)).max().filter(|_| fast.len() < status.needed)?.as_secs_f64();
+    let names = slow.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ");
+    let problem = format!("writes finish late: a disk sync takes up to {longest:.1} s on {names}");
+    let remedy = "check the load and the I/O limits of their storage; restart no master meanwhile";
+    Some(Finding::new(Area::Masters, problem, remedy).coded("MasterDisksSlow", Warning))
+}
+
+/// Not among [`of_members`], because it is advisory.
+pub fn of_cpu(survey: &Survey) -> Option<Finding> {
+    let short = survey.members.iter().filter(|it| survey.short_of_cpu.contains(&it.member.id));
+    let names: Vec<&str> = short.map(|it| it.member.name.as_str()).collect();
+    let problem = format!("requests may be slow: CPU time is short on {}", names.join(", "));
+    let remedy = "raise the master's CPU limit, or look for other load and steal time with `top`";
+    (!names.is_empty()).then(|| Finding::new(Area::Masters, problem, remedy).coded("MasterCpuShort", Warning))
 }
 
 pub fn of_former(Member { name, address, .. }: Member) -> Finding {
