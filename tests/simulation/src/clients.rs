@@ -76,11 +76,13 @@ pub struct Clients {
     bug: Option<Bug>,
 }
 
-fn key(resource: &str, name: &str) -> Key {
+/// The key of a client's object.
+pub fn key(resource: &str, name: &str) -> Key {
     Key::new(resource, NAMESPACE, name)
 }
 
-fn draft(name: &str, value: u64) -> Draft {
+/// An object that holds a value.
+pub fn draft(name: &str, value: u64) -> Draft {
     let metadata = json!({"name": name, "namespace": NAMESPACE, "uid": format!("{value}")});
     let object = json!({"metadata": metadata, "data": {"value": value}});
     Draft::encode(&Object::from_value(object).expect("an object"))

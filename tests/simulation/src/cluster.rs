@@ -84,7 +84,7 @@ impl Cluster {
     }
 
     /// Whoever leads, to its own knowledge.
-    fn leader(&self) -> Option<MasterId> {
+    pub fn leader(&self) -> Option<MasterId> {
         let doors = self.doors.lock();
         let leading = doors.iter().filter(|(id, door)| door.store.leadership().borrow().leader == Some(**id));
         leading.max_by_key(|(_, door)| door.store.leadership().borrow().term).map(|(id, _)| *id)

@@ -8,7 +8,8 @@
 //!
 //! In the same system, [`scenarios`] show what controllers and scheduler do,
 //! hours of it in seconds, and [`changes`] what becomes of workloads that people
-//! change again and again. [`unique`] checks that unique Pods never run twice.
+//! change again and again. [`unique`] checks that unique Pods never run twice, and
+//! [`control`] that self-healing is no worse than doing nothing.
 
 mod batch;
 mod bugs;
@@ -16,6 +17,7 @@ mod cable;
 mod changes;
 mod clients;
 mod cluster;
+mod control;
 mod disk;
 mod faults;
 mod judge;
@@ -83,6 +85,12 @@ pub struct Options {
     /// and faults for three times `--seconds`.
     #[arg(long, conflicts_with_all = ["changes", "scenarios", "workloads"])]
     unique: bool,
+    /// Runs each seed with the optional automatic actions on and off instead, and
+    /// fails if "on" serves less or never comes to rest.
+    #[arg(long, conflicts_with_all = [
+        "bug", "bugs", "changes", "masters", "mode", "scenarios", "seconds", "twice", "unique", "workloads",
+    ])]
+    control: bool,
     /// Plays the scenarios of a directory instead, or one, and compares what
     /// happens with the timeline beside it.
     #[arg(long)]
@@ -104,11 +112,16 @@ fn main() -> ExitCode {
         let plan: unique::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
         report_and_exit(plan.execute(&root()));
     }
+    if let Some(plan) = std::env::var_os(control::PLAN) {
+        let plan: control::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
+        report_and_exit(control::execute(plan, root()));
+    }
     let Some(plan) = std::env::var_os(batch::PLAN) else {
         let options = Options::parse();
         let done = match &options.scenarios {
             Some(path) => scenarios::run(path, &options),
             None if options.changes => changes::run(&options),
+            None if options.control => control::run(&options),
             None if options.bugs => batch::catch_bugs(&options),
             None if options.unique || options.bug.is_some_and(Bug::breaks_uniqueness) => unique::run(&options),
             None => batch::run(&options),
@@ -133,7 +146,7 @@ fn root() -> PathBuf {
     PathBuf::from(std::env::var_os(systems::ROOT).expect("a directory"))
 }
 
-fn report_and_exit(work: impl Future<Output = run::Report>) -> ! {
+fn report_and_exit<R: serde::Serialize>(work: impl Future<Output = R>) -> ! {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let report = runtime.block_on(work);
     println!("{}", serde_json::to_string(&report).expect("a report"));

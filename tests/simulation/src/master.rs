@@ -27,6 +27,8 @@ use crate::run::Plan;
 
 /// Process numbers of masters begin here; see `world.c`.
 const MASTERS: i32 = 10_000_000;
+/// What each `SIGUSR1` adds to a master's syncs; see `world.c`.
+const SYNC_STEP_MS: u64 = 100;
 /// Free space of a disk that has room, in bytes.
 const ROOM: u64 = 1 << 40;
 /// Changes in a ring; see [`Plan::has_short_rings`].
@@ -46,6 +48,7 @@ pub struct Master {
     free: Arc<AtomicU64>,
     workloads: bool,
     short_rings: bool,
+    ignores_slow_disks: bool,
     running: Option<Door>,
 }
 
@@ -60,7 +63,19 @@ impl Master {
         let dir = disk.place(&format!("master-{id}.0"));
         let free = Arc::new(AtomicU64::new(ROOM));
         let (workloads, short_rings) = (plan.workloads, plan.has_short_rings());
-        Self { id, network, disk, dir, lives: 0, bug: plan.bug, free, workloads, short_rings, running: None }
+        Self {
+            id,
+            network,
+            disk,
+            dir,
+            lives: 0,
+            bug: plan.bug,
+            free,
+            workloads,
+            short_rings,
+            ignores_slow_disks: plan.ignores_slow_disks,
+            running: None,
+        }
     }
 
     fn options(&self, dead: CancellationToken) -> Options {
@@ -75,6 +90,10 @@ impl Master {
             log_cache_bytes: 64 << 10,
             ..Bounds::default()
         };
+        if self.ignores_slow_disks {
+            options.timings.slow_disk = Duration::from_hours(1);
+            options.placement.slow_disk = Duration::from_hours(1);
+        }
         if self.short_rings {
             options.limits.history_events_per_resource = SHORT_RING;
         }
@@ -182,6 +201,13 @@ impl Master {
 pub fn signal(id: MasterId, signal: Signal) {
     let number = i32::try_from(id.0).expect("masters have small numbers");
     kill(Pid::from_raw(MASTERS + number), signal).expect("the simulated system knows its masters");
+}
+
+/// Makes each sync of a master so much slower, for the rest of the run.
+pub fn delay_syncs(id: MasterId, delay_ms: u64) {
+    for _ in 0..delay_ms.div_ceil(SYNC_STEP_MS) {
+        signal(id, Signal::SIGUSR1);
+    }
 }
 
 fn describe(error: &dyn std::error::Error) -> String {

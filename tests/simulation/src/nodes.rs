@@ -38,13 +38,23 @@ pub fn address(number: u32) -> IpAddr {
 /// Starts a node, with nothing on it, until the token that this gives is
 /// cancelled.
 pub fn start(number: u32, shape: &Shape, masters: &Arc<Masters>) -> CancellationToken {
+    start_with(number, shape, masters, SimulatedOptions::default()).1
+}
+
+/// The same with options for its runtime. Also returns its agent.
+pub fn start_with(
+    number: u32,
+    shape: &Shape,
+    masters: &Arc<Masters>,
+    options: SimulatedOptions,
+) -> (Arc<Member>, CancellationToken) {
     let world = World::system();
     let name = format!("{NODES}-{number}");
     let simulated = SimulatedOptions {
         start_delay_min_ms: shape.start_delay_ms,
         start_delay_max_ms: shape.start_delay_ms,
         pod_address_base: Ipv4Addr::from(POD_ADDRESSES + number * 256),
-        ..SimulatedOptions::default()
+        ..options
     };
     let machine = Machine {
         cpu_milli: i64::from(shape.cpus) * 1000,
@@ -63,6 +73,6 @@ pub fn start(number: u32, shape: &Shape, masters: &Arc<Masters>) -> Cancellation
     runtime.add_node(&name, Arc::clone(&outbox), machine.address);
     tokio::spawn(Arc::clone(&runtime).run(power.clone()));
     let member = Member::new(name, object, runtime, outbox, None, Assignments::default());
-    tokio::spawn(Session::new(member, Arc::clone(masters), None, true).run(power.clone()));
-    power
+    tokio::spawn(Session::new(Arc::clone(&member), Arc::clone(masters), None, true).run(power.clone()));
+    (member, power)
 }

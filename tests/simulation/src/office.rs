@@ -68,6 +68,8 @@ pub struct Settings {
     pub protects_writers: bool,
     /// `failover.rebalance`.
     pub rebalances: bool,
+    /// Whether Pods that cannot start are moved.
+    pub replaces_stuck_pods: bool,
 }
 
 /// Stands for the API servers that offer metrics: values by metric, and by Pod
@@ -228,9 +230,10 @@ fn duties(
     } else {
         duties.push(barque_scheduler::duty(settings.scheduler.clone()));
     }
-    if settings.rebalances {
+    if settings.rebalances || settings.replaces_stuck_pods {
         let mut mover = barque_scheduler::moves::Mover::new(Arc::clone(&settings.scheduler.profiles));
-        mover.rebalances = true;
+        mover.rebalances = settings.rebalances;
+        mover.replaces_stuck_pods = settings.replaces_stuck_pods;
         duties.push(Arc::new(mover));
     }
     duties

@@ -52,6 +52,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// Whether there are nodes, and people who run workloads on them.
     pub workloads: bool,
+    /// Whether a fit leader stays, however slow its disk is.
+    pub ignores_slow_disks: bool,
     /// What is wrong on purpose.
     pub bug: Option<Bug>,
     /// Where the whole trace goes.
@@ -223,6 +225,16 @@ impl Plan {
     /// The plan of a seed.
     pub fn draw(seed: u64, masters: u64, length: u64, mode: Mode) -> Self {
         let faults = crate::faults::draw(seed, masters, length, mode);
-        Self { seed, masters, length, lively: mode == Mode::Liveness, faults, workloads: false, bug: None, trace: None }
+        Self {
+            seed,
+            masters,
+            length,
+            lively: mode == Mode::Liveness,
+            faults,
+            workloads: false,
+            ignores_slow_disks: false,
+            bug: None,
+            trace: None,
+        }
     }
 }

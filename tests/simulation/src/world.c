@@ -10,6 +10,7 @@
  *
  * Threads named "master-1" and those that they start are a process of their
  * own, which kill(2) stops and continues under the number MASTERS + 1.
+ * Each SIGUSR1 makes its syncs a tenth of a second slower.
  *
  * What was synced to a file is written down, so that a power cut can take the
  * rest away.
@@ -79,6 +80,7 @@ static uint64_t now, orders, seed;
 static int stirred;
 static int synced = -1, lying;
 static int stopped[MOST_MASTERS];
+static uint64_t sync_delay[MOST_MASTERS];
 /* The thread that has handed over for the last time, and may not be gone yet. */
 static pid_t leaving;
 static pthread_key_t key;
@@ -435,6 +437,10 @@ int pthread_setname_np(pthread_t id, const char *name) {
 int kill(pid_t process, int signal) {
   REAL(kill);
   if (!simulated() || process <= MASTERS || process >= MASTERS + MOST_MASTERS) return real(process, signal);
+  if (signal == SIGUSR1) {
+    sync_delay[process - MASTERS] += SECOND / 10;
+    return 0;
+  }
   if (signal != SIGSTOP && signal != SIGCONT) return (int)answer(-EINVAL);
   stopped[process - MASTERS] = signal == SIGSTOP;
   stirred = 1;
@@ -530,7 +536,7 @@ static int sync_file(int descriptor) {
     uint64_t drawn = random64();
     uint64_t length = 100000 + drawn % 900000;
     if ((drawn >> 32) % 64 == 0) length *= 1 + (drawn >> 40) % 50;
-    wait_for(NULL, now + length);
+    wait_for(NULL, now + length + sync_delay[self->master]);
   }
   return 0;
 }

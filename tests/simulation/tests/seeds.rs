@@ -77,3 +77,10 @@ fn workloads_survive_some_seeds() {
 fn unique_pods_never_run_twice() {
     simulate(&["--unique", "--seeds", "4", "--seconds", "40"]);
 }
+
+/// Keeps out leadership transfers between equally slow disks, moves into a blocked zone, and moves that trade
+/// working Pods for crash loops. With the fourth seed, the actions must help.
+#[test]
+fn self_healing_is_no_worse_than_doing_nothing() {
+    simulate(&["--control", "--seeds", "4"]);
+}

@@ -83,6 +83,7 @@ impl Stage {
             powered: Arc::clone(&powered),
             protects_writers: false,
             rebalances: about.rebalance,
+            replaces_stuck_pods: false,
         };
         let refusals = (hardship == Some(Hardship::Deposed)).then(|| {
             let (former, refusals) = Former::depose(&store);

@@ -15,7 +15,7 @@ mod lease;
 mod operations;
 mod oracle;
 mod runtime;
-mod store;
+pub mod store;
 mod workloads;
 
 use std::fs::File;
