@@ -15,16 +15,18 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::endpoint::{Attempt, Endpoint, revision};
-use super::history::{Call, Clients, History, Loss};
+use super::history::{API_TIMEOUT, Call, Clients, History, Loss};
+use super::problem::Problem;
 
+const NAMESPACE: &str = "/api/v1/namespaces/default";
 const CONFIGMAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SELECTOR: &str = "labelSelector=app%3Dobserver";
 /// Between requests to the application, attempts to watch, and looks at the history.
 const PAUSE: Duration = Duration::from_millis(250);
-const WRITE_PAUSE: Duration = Duration::from_secs(1);
+/// After a read or write that has succeeded.
+const CALL_PAUSE: Duration = Duration::from_secs(1);
 /// Between two statuses, of all masters together.
 const STATUS_PAUSE: Duration = Duration::from_secs(1);
-const API_TIMEOUT: Duration = Duration::from_secs(5);
 /// A full status waits for members that hang.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(12);
 const APPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +40,7 @@ struct Shared {
     history: Mutex<History>,
 }
 
-/// A writer, a watch and a reader of the status for each master, and a client of an application.
+/// A writer, a reader, a watch and a poller of the status for each master, and a client of an application.
 /// Its history grows until it is dropped, so take one for each round.
 pub struct Observer {
     shared: Arc<Shared>,
@@ -62,6 +64,7 @@ impl Observer {
         let mut tasks = JoinSet::new();
         for own in 0..shared.masters.len() {
             tasks.spawn(Arc::clone(&shared).write(own));
+            tasks.spawn(Arc::clone(&shared).read(own));
             tasks.spawn(Arc::clone(&shared).watch(own));
             tasks.spawn(Arc::clone(&shared).read_status(own));
         }
@@ -137,7 +140,24 @@ impl Shared {
             let back = self.now();
             self.lock().acknowledged.extend(written.map(|revision| (back, revision)));
             self.lock().clients[own].writes.push(Call { span: sent..back, is_ok: written.is_some() });
-            sleep(if written.is_some() { WRITE_PAUSE } else { PAUSE }).await;
+            sleep(if written.is_some() { CALL_PAUSE } else { PAUSE }).await;
+        }
+    }
+
+    /// Linearizable reads. It leaves a master when a writer would.
+    async fn read(self: Arc<Self>, own: usize) {
+        let (mut turn, mut master) = (own, None::<Arc<dyn Endpoint>>);
+        loop {
+            let sent = self.now();
+            master = master.or_else(|| self.next_master(&mut turn));
+            let attempt = match &master {
+                Some(master) => master.attempt(Method::GET, NAMESPACE, None, API_TIMEOUT).await,
+                None => Attempt::Unsent("there is no master".to_owned()),
+            };
+            master = master.filter(|_| matches!(attempt, Attempt::Answered(code, _) if code != 401));
+            let is_ok = matches!(attempt, Attempt::Answered(200, _));
+            self.lock().clients[own].reads.push(Call { span: sent..self.now(), is_ok });
+            sleep(if is_ok { CALL_PAUSE } else { PAUSE }).await;
         }
     }
 
@@ -209,11 +229,11 @@ impl Shared {
         sleep(STATUS_PAUSE * own as u32).await;
         let mut kept: Option<Arc<dyn Endpoint>> = None;
         loop {
-            let mut problems: Option<Vec<String>> = None;
+            let mut problems: Option<Vec<Problem>> = None;
             if let Some(master) = kept.take().or_else(|| (self.connect)(&self.masters[own])) {
                 let attempt = master.attempt(Method::GET, "/barque/v1/cluster?full=true", None, STATUS_TIMEOUT).await;
                 if let Attempt::Answered(200, status) = attempt {
-                    problems = serde_json::from_value(status["problems"].clone()).ok();
+                    problems = Problem::all_of(&status);
                     kept = Some(master);
                 }
             }

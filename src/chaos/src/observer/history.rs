@@ -8,7 +8,11 @@ use std::time::Duration;
 
 use barque_history::Violation;
 
-/// How long a client may suffer while the status is clean, or after a loss that the cluster was to survive.
+use super::problem::{Problem, Symptom};
+
+/// Of a read or write.
+pub(super) const API_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client may suffer while the status names no cause, or after a loss that the cluster was to survive.
 pub const SUFFERING_LIMIT: Duration = Duration::from_secs(30);
 /// Failures that are closer than this are one outage, so that a Service with one dead endpoint counts.
 const CALM: Duration = Duration::from_secs(3);
@@ -19,7 +23,7 @@ const ONSET: Duration = Duration::from_secs(8);
 
 type Span = Range<Duration>;
 
-/// A write, or a request to the application.
+/// A read, a write, or a request to the application.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
     pub span: Span,
@@ -44,9 +48,10 @@ pub(super) struct Watch {
 pub(super) struct Clients {
     pub master: String,
     pub writes: Vec<Call>,
+    pub reads: Vec<Call>,
     pub watch: Watch,
     /// The problems that this master reported; `None` if its status could not be fetched.
-    pub statuses: Vec<(Duration, Option<Vec<String>>)>,
+    pub statuses: Vec<(Duration, Option<Vec<Problem>>)>,
 }
 
 /// A loss that Barque said it would survive, with writes and watches.
@@ -81,21 +86,26 @@ pub struct Impact {
     pub outage: Duration,
 }
 
-/// Who suffers; a writer and a watch are named after their first master.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sufferer<'a> {
-    Writer(&'a str),
-    Watch(&'a str),
-    Application,
+/// A time in which one client suffered.
+struct Suffering<'a> {
+    symptom: Symptom,
+    /// Where the client started; empty for the application's.
+    master: &'a str,
+    span: Span,
 }
 
-impl std::fmt::Display for Sufferer<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Writer(master) => write!(f, "the writer that started on {master} failed"),
-            Self::Watch(master) => write!(f, "the watch that started on {master} lacked a write"),
-            Self::Application => write!(f, "requests to the application failed"),
-        }
+impl Suffering<'_> {
+    /// Describes it if it exceeds the limit within a span. Without an `outage_limit`, the application may be down.
+    fn too_long(&self, within: &Span, outage_limit: Option<Duration>) -> Option<String> {
+        let limit = if self.symptom == Symptom::ApplicationDown { outage_limit? } else { SUFFERING_LIMIT };
+        let (master, time) = (self.master, overlap(&self.span, within));
+        (time >= limit).then(|| match self.symptom {
+            Symptom::LateWrites => format!("the writer that started on {master} failed for {time:.0?}"),
+            Symptom::RefusedWrites => format!("the writer that started on {master} was refused for {time:.0?}"),
+            Symptom::FailedReads => format!("the reader that started on {master} failed for {time:.0?}"),
+            Symptom::LateEvents => format!("the watch that started on {master} lacked a write for {time:.0?}"),
+            Symptom::ApplicationDown => format!("requests to the application failed for {time:.0?}"),
+        })
     }
 }
 
@@ -107,20 +117,18 @@ fn longest(spans: impl IntoIterator<Item = Span>, within: &Span) -> Duration {
     spans.into_iter().map(|span| overlap(&span, within)).max().unwrap_or_default()
 }
 
-/// Who has suffered beyond the limit within a span. Without an `outage_limit`, the application may.
-fn too_long(suffering: &[(Sufferer<'_>, Span)], within: &Span, outage_limit: Option<Duration>) -> Option<String> {
-    suffering.iter().find_map(|(who, span)| {
-        let limit = if *who == Sufferer::Application { outage_limit? } else { SUFFERING_LIMIT };
-        let time = overlap(span, within);
-        (time >= limit).then(|| format!("{who} for {time:.0?}"))
-    })
+impl Loss {
+    fn refutation(&self, suffering: &[Suffering<'_>]) -> Option<String> {
+        suffering.iter().find_map(|it| it.too_long(&self.span, self.outage_limit))
+    }
 }
 
 impl Clients {
-    /// When this master's status was clean without interruption.
-    fn clean_spans(&self) -> impl Iterator<Item = Span> {
-        let runs = self.statuses.split(|(_, problems)| problems.as_ref().is_none_or(|all| !all.is_empty()));
-        runs.filter_map(|run| Some(run.first()?.0..run.last()?.0))
+    /// Describes a suffering if, for too long, this master's status could be fetched and had no related problem.
+    fn unexplained(&self, suffering: &Suffering<'_>) -> Option<String> {
+        let explains = |all: &Vec<Problem>| all.iter().any(|it| it.explains(suffering.symptom, &self.master));
+        let mut runs = self.statuses.split(|(_, problems)| problems.as_ref().is_none_or(explains));
+        runs.find_map(|run| suffering.too_long(&(run.first()?.0..run.last()?.0), Some(SUFFERING_LIMIT)))
     }
 }
 
@@ -137,7 +145,15 @@ impl History {
 
     /// Whether any master's status was ever clean.
     pub fn was_clean(&self) -> bool {
-        self.clients.iter().any(|it| it.clean_spans().next().is_some())
+        self.clients
+            .iter()
+            .flat_map(|it| &it.statuses)
+            .any(|(_, problems)| problems.as_ref().is_some_and(Vec::is_empty))
+    }
+
+    /// How many of the reads that were sent from `since` on have failed.
+    pub fn failed_reads(&self, since: Duration) -> usize {
+        self.clients.iter().flat_map(|it| &it.reads).filter(|call| !call.is_ok && call.span.start >= since).count()
     }
 
     /// How many predictions were tested to the end.
@@ -153,19 +169,18 @@ impl History {
     /// Whether the cluster has either survived a loss, or failed to.
     pub(super) fn decides(&self, loss: &Loss) -> bool {
         let mut suffering = self.suffering();
-        suffering.retain(|(who, _)| *who != Sufferer::Application || loss.outage_limit.is_some());
-        self.is_over(&suffering, loss.span.start) || too_long(&suffering, &loss.span, loss.outage_limit).is_some()
+        suffering.retain(|it| it.symptom != Symptom::ApplicationDown || loss.outage_limit.is_some());
+        self.is_over(&suffering, loss.span.start) || loss.refutation(&suffering).is_some()
     }
 
-    fn is_over(&self, suffering: &[(Sufferer<'_>, Span)], since: Duration) -> bool {
-        self.now >= since + ONSET && suffering.iter().all(|(_, span)| span.end + CALM <= self.now)
+    fn is_over(&self, suffering: &[Suffering<'_>], since: Duration) -> bool {
+        self.now >= since + ONSET && suffering.iter().all(|it| it.span.end + CALM <= self.now)
     }
 
     /// How long after `since` any master first reported a problem with one of these names.
     pub fn named_after(&self, since: Duration, names: &[&str]) -> Option<Duration> {
-        let has_name = |line: &String| line.split(|it: char| !it.is_alphanumeric()).any(|word| names.contains(&word));
         let statuses = self.clients.iter().flat_map(|it| &it.statuses);
-        let naming = statuses.filter(|(_, problems)| problems.iter().flatten().any(has_name));
+        let naming = statuses.filter(|(_, problems)| problems.iter().flatten().any(|it| it.names_any(names)));
         naming.filter_map(|(at, _)| at.checked_sub(since)).min()
     }
 
@@ -183,7 +198,7 @@ impl History {
         }
     }
 
-    /// The violations so far: one for each stream, watch, clean status or prediction at most.
+    /// The violations so far: one for each stream, watch, status or prediction at most.
     pub fn check(&self) -> Vec<Violation> {
         let (suffering, mut found) = (self.suffering(), Vec::new());
         let mut report = |kind: &'static str, detail: String| found.push(Violation { kind, detail });
@@ -203,14 +218,12 @@ impl History {
             } else if watch.is_expired {
                 report("watch-gap", format!("the watch that started on {master} could not resume: 410 Gone"));
             }
-            if let Some(what) =
-                clients.clean_spans().find_map(|clean| too_long(&suffering, &clean, Some(SUFFERING_LIMIT)))
-            {
-                report("untrue-status", format!("the status on {master} was clean while {what}"));
+            if let Some(what) = suffering.iter().find_map(|it| clients.unexplained(it)) {
+                report("untrue-status", format!("the status on {master} had no related problem while {what}"));
             }
         }
         for loss in &self.losses {
-            if let Some(what) = too_long(&suffering, &loss.span, loss.outage_limit) {
+            if let Some(what) = loss.refutation(&suffering) {
                 report("false-prediction", format!("{}: {what}", loss.claim));
             }
         }
@@ -245,14 +258,26 @@ impl History {
         revisions.find(|revision| passed.contains(revision) && !watch.events.contains(revision))
     }
 
-    fn suffering(&self) -> Vec<(Sufferer<'_>, Span)> {
+    fn suffering(&self) -> Vec<Suffering<'_>> {
         let mut all = Vec::new();
-        for Clients { master, writes, watch, .. } in &self.clients {
-            all.extend(self.outages(writes).into_iter().map(|span| (Sufferer::Writer(master), span)));
-            let late = self.delays(watch).filter(|span| span.end > span.start + NORMAL_DELAY);
-            all.extend(late.map(|span| (Sufferer::Watch(master), span)));
+        for Clients { master, writes, reads, watch, .. } in &self.clients {
+            let forgive_timeout = |call: &Call| Call {
+                span: call.span.clone(),
+                is_ok: call.is_ok || call.span.end >= call.span.start + API_TIMEOUT,
+            };
+            let accepted: Vec<Call> = writes.iter().map(forgive_timeout).collect();
+            let late: Vec<Span> = self.delays(watch).filter(|span| span.end > span.start + NORMAL_DELAY).collect();
+            for (symptom, spans) in [
+                (Symptom::LateWrites, self.outages(writes)),
+                (Symptom::RefusedWrites, self.outages(&accepted)),
+                (Symptom::FailedReads, self.outages(reads)),
+                (Symptom::LateEvents, late),
+            ] {
+                all.extend(spans.into_iter().map(|span| Suffering { symptom, master, span }));
+            }
         }
-        all.extend(self.outages(&self.requests).into_iter().map(|span| (Sufferer::Application, span)));
+        let outages = self.outages(&self.requests).into_iter();
+        all.extend(outages.map(|span| Suffering { symptom: Symptom::ApplicationDown, master: "", span }));
         all
     }
 }

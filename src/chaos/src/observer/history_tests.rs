@@ -1,5 +1,7 @@
 //! Histories as timelines, with a character for every ten seconds.
 
+use serde_json::json;
+
 use super::*;
 
 fn at(second: u64) -> Duration {
@@ -11,10 +13,10 @@ fn seconds(line: &str) -> impl Iterator<Item = (u64, char)> {
     (0..60_u64).map(move |second| (second, line.chars().nth(second as usize / 10).unwrap_or('.')))
 }
 
-/// `x`: all fail. `~`: every second one does.
+/// `x`: all fail. `~`: every second one does. `t`: all time out.
 fn calls(line: &str) -> Vec<Call> {
     let call = |(second, sign): (u64, char)| Call {
-        span: at(second)..at(second),
+        span: at(second)..at(second) + API_TIMEOUT * u32::from(sign == 't'),
         is_ok: sign == '.' || (sign == '~' && second.is_multiple_of(2)),
     };
     seconds(line).map(call).collect()
@@ -32,12 +34,18 @@ fn history([status, writes, watching, application]: [&str; 4]) -> History {
     watch.streams.push(("m1".to_owned(), at(0)..closed));
     let statuses = seconds(status).map(|(second, sign)| match sign {
         '.' => (at(second), Some(Vec::new())),
-        '!' => (at(second), Some(vec!["the disk of m12 hangs".to_owned()])),
+        '!' => (at(second), Problem::all_of(&json!({"problems": ["the disk of m12 hangs"]}))),
         _ => (at(second), None),
     });
     History {
         now: at(60),
-        clients: vec![Clients { master: "m1".to_owned(), writes: calls(writes), watch, statuses: statuses.collect() }],
+        clients: vec![Clients {
+            master: "m1".to_owned(),
+            writes: calls(writes),
+            reads: calls(""),
+            watch,
+            statuses: statuses.collect(),
+        }],
         acknowledged: (0..60).map(|second| (at(second), second + 1)).collect(),
         requests: calls(application),
         losses: Vec::new(),
@@ -66,6 +74,33 @@ fn suffering_needs_a_status_that_says_so() {
         (["!!!!!!", "", ".g", ""], "watch-gap"),
     ] {
         assert_eq!(kinds(&history(lines)), expected, "{lines:?}");
+    }
+}
+
+#[test]
+fn only_a_related_problem_excuses_suffering() {
+    for (code, subject, [writes, reads, watching, application], is_excused) in [
+        ("BackupOld", "m1", ["xxxx", "", "", ""], false),
+        ("BackupOld", "m1", ["", "", "", "xxxx"], false),
+        ("MasterDisksSlow", "m1", ["tttt", "", "", ""], true),
+        ("MasterDisksSlow", "m1", ["xxxx", "", "", ""], false),
+        ("MasterDisksSlow", "m1", ["", "tttt", "", ""], false),
+        ("MasterDisksSlow", "m1", ["", "", "xxxx", ""], false),
+        ("MasterDisksSlow", "m1", ["", "", "", "xxxx"], false),
+        ("MasterUnfit", "m2", ["xxxx", "xxxx", "xxxx", ""], true),
+        ("MasterUnfit", "m2", ["", "", "", "xxxx"], false),
+        ("MasterUnfit", "m1", ["", "", "", "xxxx"], true),
+        ("NodeUnfit", "n1", ["", "", "", "xxxx"], true),
+        ("NodeUnfit", "n1", ["tttt", "", "", ""], false),
+    ] {
+        let mut seen = history(["", writes, watching, application]);
+        seen.clients[0].reads = calls(reads);
+        for (_, problems) in &mut seen.clients[0].statuses {
+            *problems = Problem::all_of(&json!({"problems": [subject], "findings": [{"code": code}]}));
+        }
+        let expected = if is_excused { "" } else { "untrue-status" };
+        assert_eq!(kinds(&seen), expected, "{code} of {subject}: {writes:?} {reads:?} {watching:?} {application:?}");
+        assert_eq!(seen.failed_reads(at(10)), if reads.is_empty() { 0 } else { 30 });
     }
 }
 

@@ -4,6 +4,7 @@ mod clients;
 mod endpoint;
 mod history;
 mod load;
+mod problem;
 mod requests;
 mod writer;
 
