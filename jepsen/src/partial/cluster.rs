@@ -27,9 +27,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub async fn launch(masters: usize, data_disks: bool) -> Harness<Self> {
+    pub async fn launch(
+        masters: usize,
+        data_disks: bool,
+        environment: Vec<(&'static str, &'static str)>,
+    ) -> Harness<Self> {
         let roles = [vec![Role::Master; masters], vec![Role::Node; NODES]].concat();
-        let hosts = Hosts::launch(Plan { data_disks, ..Plan::new(&roles) }).await;
+        let hosts = Hosts::launch(Plan { environment, data_disks, ..Plan::new(&roles) }).await;
         let hosts = hosts.ok_or("needs root, Docker, loop devices, busybox-static and kubectl (make clients)")?;
         let (masters, nodes) = HOSTS[..roles.len()].split_at(masters);
         Ok(Self { hosts, masters, nodes })

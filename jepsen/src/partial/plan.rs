@@ -71,13 +71,13 @@ pub fn draw(seed: u64) -> ([Partial; 2], bool) {
 
 /// The worst zone whose loss a report of `cluster survive` promises to survive, other than the `spared` ones, and
 /// how long the only workload may then be down. Zones of the kind of machine that the fault has hit come first.
-pub fn worst_zone<'a>(report: &'a Value, fault: Partial, spared: &[String]) -> Option<(&'a str, Duration)> {
+pub fn worst_zone<'a>(report: &'a Value, hits_node: bool, spared: &[String]) -> Option<(&'a str, Duration)> {
     let promised = list(report, "zones").filter(|zone| {
         let is_spared = spared.iter().any(|name| zone["zone"] == *name);
         !is_spared && zone["quorum"]["survives"] == true && zone["workloads"][0]["fate"] != "lost"
     });
     let zone = promised.max_by_key(|zone| {
-        let is_alike = (zone["nodesLost"] != 0) == fault.hits_node();
+        let is_alike = (zone["nodesLost"] != 0) == hits_node;
         (is_alike, zone["workloads"][0]["lost"].as_u64(), zone["quorum"]["leaderLost"] == true)
     })?;
     let is_interrupted = zone["workloads"][0]["fate"] == "interrupted";
@@ -121,7 +121,10 @@ mod tests {
         for (fault, spared, zone, limit) in
             [(Partial::NoPeers, "b", "a", 30), (Partial::NoPeers, "a", "c", 60), (Partial::Flap, "c", "d", 30)]
         {
-            assert_eq!(worst_zone(&report, fault, &[spared.to_owned()]), Some((zone, Duration::from_secs(limit))));
+            assert_eq!(
+                worst_zone(&report, fault.hits_node(), &[spared.to_owned()]),
+                Some((zone, Duration::from_secs(limit)))
+            );
         }
     }
 }
