@@ -35,6 +35,7 @@ pub fn api_address(old: &Record, new: &Record, snapshot: &Snapshot) -> Decoded {
         MEMBERS.get(snapshot, &id).map(|member| member.map_or(id, |member| member.name))
     };
     let text = format!("the API's virtual IP {} moved from {} to {}", new.key().object, name(from)?, name(to)?);
+    let text = text + " (the holder stopped, was not ready, or lost its link)";
     Ok((from != to).then_some(Fact::Single(Kind::Failover, Warning, text)))
 }
 

@@ -183,7 +183,10 @@ fn fencing_and_moved_addresses_are_failovers() {
     check([1, 2].map(lease).into(), &["node n1: Pods were fenced: shop/db"]);
 
     let holder = |id: u64| record(registry::VIRTUAL_IPS, "192.0.2.1", json!({"holder": id}));
-    check([1, 2].map(holder).into(), &["the API's virtual IP 192.0.2.1 moved from 1 to 2"]);
+    check(
+        [1, 2].map(holder).into(),
+        &["the API's virtual IP 192.0.2.1 moved from 1 to 2 (the holder stopped, was not ready, or lost its link)"],
+    );
 
     let service = |node: &str| {
         let condition = json!({"type": barque_network::balancer::CONDITION, "status": "True", "reason": "VirtualIP",
