@@ -36,6 +36,7 @@ pub const SOURCES: &[&str] = &[
     HOOKS,
     LEASES,
     "endpoints",
+    "nodes",
     "services",
     "pods",
     "replicasets.apps",
@@ -62,6 +63,7 @@ pub fn fact(event: &Event, snapshot: &Snapshot) -> Option<Fact> {
         NAMES | HOOKS => Ok(addresses::publication(old?, new)),
         "endpoints" => Ok(addresses::api_endpoints(old?, new)),
         LEASES => fencing(old, new),
+        "nodes" => Ok(moves::ranked_last(old?, new)),
         "services" => Ok(addresses::service(old?, new, snapshot)),
         "pods" => {
             Ok(old.map_or_else(|| moves::begun(new), |old| eviction(old, new).or_else(|| moves::ended(old, new))))

@@ -2,6 +2,7 @@
 
 use barque_admin::findings::Severity::{self, Info, Warning};
 use barque_admin::timeline::Kind;
+use barque_api::node_health::UNRELIABLE;
 use barque_api::pod_move::{CAUSE, FAILED_MOVE, REPLACES, SPREAD, STUCK};
 use barque_store::Record;
 
@@ -45,5 +46,20 @@ pub fn failed(old: &Record, new: &Record) -> Option<Fact> {
     (!why.is_empty() && annotation(old, FAILED_MOVE).is_empty()).then(|| {
         let text = format!("the working Pods of {} are no longer moved: {why}", new.key().object);
         Fact::Single(Kind::Application, Warning, text)
+    })
+}
+
+/// For a Node that has changed. Its finding is only info, and ends before the monitor would record it.
+pub fn ranked_last(old: &Record, new: &Record) -> Option<Fact> {
+    let is_tainted = |node: &Record| {
+        let taints = node.field(&["spec", "taints"]).unwrap_or_default();
+        taints.as_array().is_some_and(|all| all.iter().any(|it| it["key"] == UNRELIABLE))
+    };
+    (mentions(new, UNRELIABLE) && is_tainted(new) && !is_tainted(old)).then(|| {
+        let text = format!(
+            "node {} is ranked last: it failed repeatedly, or Pods started only elsewhere",
+            new.key().object.name
+        );
+        Fact::Single(Kind::Failover, Info, text)
     })
 }

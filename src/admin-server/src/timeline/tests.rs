@@ -254,6 +254,10 @@ fn moves_and_preemptions_are_recorded() {
         &["the working Pods of shop/web are no longer moved: it crashed"],
     );
 
+    let nodes = ["other", "barque.dev/unreliable"]
+        .map(|key| object("nodes", "n1", json!({"spec": {"taints": [{"key": key}]}})));
+    check(nodes.into(), &["node n1 is ranked last: it failed repeatedly, or Pods started only elsewhere"]);
+
     let victims = ["a", "b"].map(|name| disrupted(name, "n1", "PreemptionByScheduler"));
     check(victims.concat(), &["Pods were preempted for ones of higher priority: shop/a, shop/b"]);
 }
