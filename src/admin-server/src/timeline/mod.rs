@@ -1,7 +1,10 @@
 //! The timeline's route, and the leader's controller that records leader changes, operations, releases and failovers.
 
+mod addresses;
 mod batch;
 mod changes;
+mod fact;
+mod moves;
 mod recorder;
 #[cfg(test)]
 mod tests;

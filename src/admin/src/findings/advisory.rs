@@ -28,6 +28,7 @@ impl Health {
             let code = finding.code.as_str();
             finding.advisory = match finding.severity {
                 Severity::Info => HINTS.contains(&code),
+                Severity::Warning if code == "MasterCpuShort" => true,
                 Severity::Warning if LATER_WARNINGS.contains(&code) => generation < LATER_GENERATION,
                 Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
                 Severity::Critical => false,

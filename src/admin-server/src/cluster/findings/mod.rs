@@ -139,6 +139,7 @@ impl ClusterPaths {
             health.summary.entry(Area::Nodes).or_default().push_str("; this is from before the quorum was lost");
         }
         health.findings.extend(members::of_versions(status));
+        health.findings.extend(members::of_cpu(&self.store.recent_survey()));
         let faults = match network {
             Ok((network, faults)) => {
                 health.network = network;

@@ -187,6 +187,14 @@ pub const CHANGES: &[Change] = &[
         remedy: "pass `--load-balancers 5 --node-ports 30` to `barque cluster team create`",
     },
     Change {
+        code: "WebhookGroups",
+        from: ONLY_0_4,
+        when: |flags| flags.get("notifications.receiversFile").is_some_and(|file| !file.is_empty()),
+        scope: Scope::Cluster,
+        effect: "A webhook gets each finding in a group of its own, and a new alert when the problem gets worse.",
+        remedy: "to get fewer pages, group the alerts by their labels in your paging service",
+    },
+    Change {
         code: "AdvisoryFindings",
         from: ONLY_0_4,
         when: lacks_generation_5,
