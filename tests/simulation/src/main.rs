@@ -9,7 +9,7 @@
 //! In the same system, [`scenarios`] show what controllers and scheduler do,
 //! hours of it in seconds, and [`changes`] what becomes of workloads that people
 //! change again and again. [`unique`] checks that unique Pods never run twice, and
-//! [`control`] that self-healing is no worse than doing nothing.
+//! [`control`] that self-healing is no worse than doing nothing. [`survive`] checks predictions of a zone's loss.
 
 mod batch;
 mod bugs;
@@ -29,6 +29,7 @@ mod people;
 mod play;
 mod run;
 mod scenarios;
+mod survive;
 mod systems;
 mod unique;
 
@@ -91,6 +92,13 @@ pub struct Options {
         "bug", "bugs", "changes", "masters", "mode", "scenarios", "seconds", "twice", "unique", "workloads",
     ])]
     control: bool,
+    /// Kills a zone instead, and compares what still runs with the prediction of
+    /// `barque cluster survive`.
+    #[arg(long, conflicts_with_all = [
+        "bug", "bugs", "changes", "control", "masters", "mode", "scenarios", "seconds", "traces", "twice", "unique",
+        "workloads",
+    ])]
+    survive: bool,
     /// Plays the scenarios of a directory instead, or one, and compares what
     /// happens with the timeline beside it.
     #[arg(long)]
@@ -116,12 +124,16 @@ fn main() -> ExitCode {
         let plan: control::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
         report_and_exit(control::execute(plan, root()));
     }
+    if let Ok(seed) = std::env::var(survive::SEED) {
+        report_and_exit(survive::execute(seed.parse().expect("a seed")));
+    }
     let Some(plan) = std::env::var_os(batch::PLAN) else {
         let options = Options::parse();
         let done = match &options.scenarios {
             Some(path) => scenarios::run(path, &options),
             None if options.changes => changes::run(&options),
             None if options.control => control::run(&options),
+            None if options.survive => survive::run(&options),
             None if options.bugs => batch::catch_bugs(&options),
             None if options.unique || options.bug.is_some_and(Bug::breaks_uniqueness) => unique::run(&options),
             None => batch::run(&options),

@@ -84,3 +84,9 @@ fn unique_pods_never_run_twice() {
 fn self_healing_is_no_worse_than_doing_nothing() {
     simulate(&["--control", "--seeds", "4"]);
 }
+
+/// Keeps `barque cluster survive` from predicting more or fewer replicas than run after a zone's loss.
+#[test]
+fn the_prediction_matches_a_simulated_loss() {
+    simulate(&["--survive", "--seeds", "3"]);
+}

@@ -25,8 +25,6 @@ mod survive_ceph;
 mod survive_failover;
 mod survive_forecast;
 mod survive_images;
-#[cfg(test)]
-mod survive_property;
 mod survive_resources;
 mod token;
 
@@ -55,6 +53,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::findings::FindingsMetric;
 pub use self::orders::is_master;
+#[doc(hidden)]
+pub use self::survive::workload_survival;
 use crate::operations::Operations;
 
 /// Longest time for one change.

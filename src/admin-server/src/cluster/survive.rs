@@ -154,6 +154,14 @@ pub(crate) fn report(
     }
 }
 
+/// The report's workloads for the loss of one zone. Only for the simulator.
+#[doc(hidden)]
+pub fn workload_survival(snapshot: &Snapshot, profiles: &Arc<Profiles>, zone: &str) -> Vec<WorkloadReport> {
+    let survey = Survey::new(Vec::new(), Default::default());
+    let zones = report(snapshot, &survey, None, profiles, &VirtualIps::default(), &Inventory::default()).zones;
+    zones.into_iter().find(|it| it.zone == zone).map(|it| it.workloads).unwrap_or_default()
+}
+
 /// The Pods on lost nodes by namespace and name, with their workloads' fates.
 fn lost_pods<'a>(
     pods: &'a [PodOf],

@@ -1,19 +1,19 @@
-//! The real controllers and write pipeline on an in-memory store, in paused time. Only the agents and a volume
+//! The real controllers and write pipeline on an in-memory store, in simulated time. Only the agents and a volume
 //! provisioner are played by the test.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::Object;
-use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::world::{Clock, Entropy, World, format_time};
-use barque_apiserver::{Pipeline, PipelineClient, PipelineOptions};
+use barque_api::world::{World, format_time};
+use barque_pipeline::{Pipeline, PipelineClient, PipelineOptions};
 use barque_runtime::{
     DeleteOptions, Duty, DutyContext, EventSource, LeaderToken, Liveness, Term, Write, WriteKind, twins,
 };
 use barque_scheduler::storage::SELECTED_NODE;
 use barque_store::{Limits, MemoryStore, Snapshot, Store};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -32,38 +32,10 @@ const CONTROLLERS: [&str; 10] = [
     "resourceclaim-controller",
 ];
 
-/// SplitMix64.
-pub struct Random(AtomicU64);
-
-impl Random {
-    pub fn new(seed: u64) -> Self {
-        Self(AtomicU64::new(seed))
-    }
-
-    pub fn below(&self, limit: u64) -> u64 {
-        let mut bits = self.0.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (bits ^ (bits >> 31)) % limit
-    }
-}
-
-impl Entropy for Random {
-    fn fill(&self, buffer: &mut [u8]) {
-        buffer.fill_with(|| self.below(256) as u8);
-    }
-}
-
 struct Machines {
     started: Instant,
     /// When the nodes of zone `a` died.
     died: OnceLock<Instant>,
-}
-
-impl Clock for Machines {
-    fn now(&self) -> Timestamp {
-        Timestamp::from_millisecond(1_800_000_000_000 + self.started.elapsed().as_millis() as i64).unwrap()
-    }
 }
 
 impl Liveness for Machines {
@@ -90,25 +62,31 @@ pub struct Cluster {
     context: DutyContext,
     pipeline: Arc<Pipeline>,
     machines: Arc<Machines>,
+    rejected: Mutex<BTreeSet<String>>,
 }
 
 impl Cluster {
     /// Its tasks end with the runtime.
-    pub fn start(seed: u64) -> Self {
+    pub fn start(replaces_early: bool) -> Self {
         let machines = Arc::new(Machines { started: Instant::now(), died: OnceLock::new() });
-        let world = World { clock: Arc::<Machines>::clone(&machines), entropy: Arc::new(Random::new(seed)) };
+        let world = World::system();
         let store: Arc<dyn Store> = Arc::new(MemoryStore::new(Limits::default()));
         let mut options = barque_controllers::Options::new(String::new(), Arc::<Machines>::clone(&machines));
         options.nodes.monitor_period = Duration::from_secs(3);
-        options.nodes.replace_after = (seed > 0).then_some(Duration::from_secs(15));
+        options.nodes.replace_after = replaces_early.then_some(Duration::from_secs(15));
         let registry = (options.registry)();
         let pipeline = Arc::new(Pipeline::new(Arc::clone(&store), registry, world.clone(), PipelineOptions::default()));
         let client = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
         let token = LeaderToken::new(Term(1), CancellationToken::new());
-        let cluster = Self { context: DutyContext { store, client, token, world }, pipeline, machines };
+        let cluster = Self {
+            context: DutyContext { store, client, token, world },
+            pipeline,
+            machines,
+            rejected: Mutex::default(),
+        };
         let duties = barque_controllers::duties(options);
         for name in CONTROLLERS {
-            cluster.spawn(Arc::clone(duties.iter().find(|duty| duty.name() == name).unwrap()));
+            cluster.spawn(Arc::clone(duties.iter().find(|duty| duty.name() == name).expect(name)));
         }
         cluster
     }
@@ -123,19 +101,25 @@ impl Cluster {
     }
 
     async fn write(&self, resource: &'static str, name: &str, kind: WriteKind) {
-        let is_namespaced = self.pipeline.registry().by_storage(resource).unwrap().namespaced;
+        let is_namespaced = self.pipeline.registry().by_storage(resource).expect(resource).namespaced;
         let namespace = if is_namespaced { "default" } else { "" };
         let write = Write { resource, namespace: namespace.to_owned(), name: name.to_owned(), kind };
-        let result = self.context.client.write(Term(1), EventSource("test"), write).await;
-        assert_eq!(result.err().map(|error| error.to_string()), None, "{resource} {name}");
+        if let Err(error) = self.context.client.write(Term(1), EventSource("test"), write).await {
+            self.rejected.lock().insert(format!("cannot write {resource} {name}: {error}"));
+        }
+    }
+
+    /// The test's own writes that failed.
+    pub fn rejected_writes(&self) -> Vec<String> {
+        self.rejected.lock().iter().cloned().collect()
     }
 
     pub async fn create(&self, resource: &'static str, mut object: Value) {
         let registry = self.pipeline.registry();
-        let row = registry.by_storage(resource).unwrap();
+        let row = registry.by_storage(resource).expect(resource);
         object["apiVersion"] = json!(row.api_version());
         object["kind"] = json!(row.kind);
-        let object = Object::from_value(object).unwrap();
+        let object = Object::from_value(object).expect("an object");
         let name = object.name().to_owned();
         self.write(resource, &name, WriteKind::Create(object)).await;
     }
@@ -146,7 +130,7 @@ impl Cluster {
     }
 
     pub fn kill_zone(&self) {
-        self.machines.died.set(Instant::now()).unwrap();
+        self.machines.died.set(Instant::now()).expect("the zone dies once");
     }
 
     /// What the report expects of fencing or of an administrator.
@@ -173,6 +157,19 @@ impl Cluster {
         let snapshot = self.snapshot();
         let pods = snapshot.list("pods", None).map(|pod| pod.object());
         pods.filter(|pod| pod.label("app") == Some(app) && self.has_agent(pod) && !pod.is_terminating()).count()
+    }
+
+    /// An indented line for each Pod of a case.
+    pub fn describe_pods(&self, app: &str) -> String {
+        let (snapshot, mut text) = (self.snapshot(), String::new());
+        for pod in snapshot.list("pods", None).map(|pod| pod.object()).filter(|pod| pod.label("app") == Some(app)) {
+            let (name, node) = (pod.name(), pod.text(&["spec", "nodeName"]));
+            let state = if pod.is_terminating() { "Terminating" } else { pod.text(&["status", "phase"]) };
+            let conditions = pod.get(&["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
+            let messages: Vec<&str> = conditions.filter_map(|it| it["message"].as_str()).collect();
+            text.push_str(&format!("\n    {name} on {node:?}: {state} {messages:?}"));
+        }
+        text
     }
 
     /// Simulated seconds. The clock advances only while every task is idle.

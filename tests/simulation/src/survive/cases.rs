@@ -5,9 +5,11 @@
 use barque_api::volume_properties::NodeStorage;
 use barque_api::{fencing, uniqueness};
 use barque_scheduler::pod::SURVIVORS;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use super::cluster::{Random, only_on};
+use super::cluster::only_on;
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const HOST: &str = "kubernetes.io/hostname";
@@ -55,12 +57,13 @@ fn selector(app: &str) -> Value {
 }
 
 impl Setup {
-    pub fn new(random: &Random, equips_other_zones: bool) -> Self {
+    pub fn new(seed: u64, equips_other_zones: bool) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
         let mut setup = Self::default();
         setup.add("namespaces", "default", json!({}));
         setup.add("serviceaccounts", "default", json!({}));
         for name in ["a0", "a1", "b0", "b1", "c0", "c1"] {
-            setup.node(name, name.starts_with('a') || (equips_other_zones && random.below(2) == 0));
+            setup.node(name, name.starts_with('a') || (equips_other_zones && random.random_bool(0.5)));
         }
         setup.node_constraints();
         setup.pod_constraints();
@@ -69,7 +72,7 @@ impl Setup {
         setup.devices();
         setup.controllers();
         for case in setup.cases.iter_mut().filter(|case| case.resource != "pods") {
-            case.replicas += random.below(2);
+            case.replicas += u64::from(random.random_bool(0.5));
         }
         setup
     }
@@ -88,7 +91,7 @@ impl Setup {
         let template = json!({"metadata": {"labels": {"app": name}}, "spec": spec});
         let object = json!({"metadata": {"name": name}, "spec": {"selector": selector(name), "template": template}});
         self.cases.push(Case { name, resource: "replicasets.apps", object, replicas, why });
-        self.cases.last_mut().unwrap()
+        self.cases.last_mut().expect("the case just added")
     }
 
     fn mounting(&mut self, name: &'static str, replicas: u64, why: &'static str, mut volume: Value) -> &mut Case {
