@@ -36,6 +36,11 @@ pub fn problems(snapshot: &Snapshot, term: Term) -> Vec<String> {
     found
 }
 
+/// The nodes that [`problems`] is about.
+pub(crate) fn blocking_nodes(snapshot: &Snapshot, term: Term) -> Vec<String> {
+    duplicates(snapshot).map(|(node, _)| node).chain(epoch::awaited(snapshot, term.epoch())).collect()
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     node: String,

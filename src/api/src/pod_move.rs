@@ -4,6 +4,8 @@ use crate::k8s_openapi::api::core::v1::Pod;
 
 /// The extra Pod's label, with the UID of the Pod that it replaces.
 pub const REPLACES: &str = "barque.dev/replaces";
+/// The extra Pod's annotation, with the only node that it may run on.
+pub const MOVE_TO: &str = "barque.dev/move-to";
 /// The extra Pod's annotation in an automatic move: [`SPREAD`] or [`STUCK`]. A move by command has none.
 pub const CAUSE: &str = "barque.dev/move-cause";
 /// The replicas are not spread.

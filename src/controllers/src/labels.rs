@@ -1,11 +1,36 @@
-//! Label selectors of typed objects.
+//! Label and node selectors of typed objects.
 
 use std::collections::BTreeMap;
 
+use barque_api::k8s_openapi::api::core::v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use barque_model::selector::Predicate;
 
 type Labels = BTreeMap<String, String>;
+
+/// Whether a node has the labels and the name that a Pod asks for.
+pub(crate) fn selects_node(spec: &PodSpec, node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    let label = |key: &str| labels.and_then(|labels| labels.get(key)).map(String::as_str);
+    let plain = spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value));
+    let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    let field = |key: &str| (key == "metadata.name").then_some(name);
+    let matches = |term: &NodeSelectorTerm| {
+        let (labels, fields) = (term.match_expressions.as_deref(), term.match_fields.as_deref());
+        let (labels, fields) = (labels.unwrap_or_default(), fields.unwrap_or_default());
+        // A term without conditions selects nothing.
+        !(labels.is_empty() && fields.is_empty())
+            && labels.iter().all(|rule| holds(rule, label(&rule.key)))
+            && fields.iter().all(|rule| holds(rule, field(&rule.key)))
+    };
+    plain && required.is_none_or(|required| required.node_selector_terms.iter().any(matches))
+}
+
+fn holds(rule: &NodeSelectorRequirement, value: Option<&str>) -> bool {
+    Predicate::from_node_requirement(&rule.operator, rule.values.as_deref().unwrap_or_default()).accepts(value)
+}
 
 /// Whether a selector that selects nothing in particular was given.
 pub fn is_empty(selector: &LabelSelector) -> bool {

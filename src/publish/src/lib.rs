@@ -138,7 +138,10 @@ impl Loop for Publishing {
         }
         for worker in [&self.names, &self.hooks] {
             if let Some(line) = status::line(worker.method, worker.queue.failures()) {
-                pass.report_about(&format!("publishing by {} fails", worker.method.as_str()), &line);
+                let subject = format!("publishing by {} fails", worker.method.as_str());
+                pass.report_about(&subject, &line);
+                let failed = worker.queue.failures().into_iter();
+                pass.report_affected(&subject, failed.map(|(it, _)| format!("{} {}", it.kind.as_str(), it.object)));
             }
         }
         for line in self.problems.api_lines() {

@@ -5,6 +5,7 @@
 //! that the last pass set is due, backs off after an error, and shows that error in the log, the metrics
 //! and `barque cluster status`. A pass writes through its [`DutyContext`], and so with the leader's term.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::future::pending;
 use std::time::Duration;
@@ -26,10 +27,14 @@ const FAILURES: Table<Failures> = Table::new(registry::LOOP_FAILURES);
 /// A shorter failure is not stored. This is also the least time between two writes of the record.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 const MAX_LINES: usize = 10;
+const MAX_AFFECTED: usize = 256;
 const MAX_LINE_CHARS: usize = 1_000;
 
 /// A subject, and its line.
 type Problem = (String, String);
+/// Pairs of a subject, and the name of something that its line sums up.
+type Affected = BTreeSet<(String, String)>;
+type Report = (Vec<Problem>, Affected);
 
 #[derive(Serialize, Deserialize)]
 struct Failures {
@@ -38,12 +43,14 @@ struct Failures {
     /// One for each line.
     #[serde(default)]
     subjects: Vec<String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    affected: Affected,
 }
 
 impl Failures {
     fn new(term: Term, problems: Vec<Problem>) -> Self {
         let (subjects, lines) = problems.into_iter().unzip();
-        Self { value: (term, lines), subjects }
+        Self { value: (term, lines), subjects, affected: Affected::new() }
     }
 
     fn in_term(self, term: Term) -> Vec<Problem> {
@@ -86,6 +93,7 @@ pub struct Pass<'a> {
     name: &'static str,
     next: Option<Instant>,
     problems: Vec<Problem>,
+    affected: Affected,
 }
 
 impl Pass<'_> {
@@ -115,15 +123,25 @@ impl Pass<'_> {
         // Another server may have written part of it, and it ends up on a terminal.
         let clean = |text: &str| text.chars().filter(|c| !c.is_control()).take(MAX_LINE_CHARS).collect::<String>();
         let problem = (clean(subject), clean(line));
-        if self.problems.len() < MAX_LINES && !self.problems.contains(&problem) {
-            self.problems.push(problem);
+        if self.problems.contains(&problem) {
+            return;
         }
+        match self.problems.get(MAX_LINES - 1).cloned() {
+            Some((last, _)) => self.report_affected(&last, [problem.0]),
+            None => self.problems.push(problem),
+        }
+    }
+
+    /// Names what the line about a subject sums up, so that a further one is notified.
+    pub fn report_affected(&mut self, subject: &str, names: impl IntoIterator<Item = String>) {
+        let room = MAX_AFFECTED - self.affected.len();
+        self.affected.extend(names.into_iter().take(room).map(|name| (subject.to_owned(), name)));
     }
 }
 
 /// Runs a loop until the future is dropped, the term ends or the store closes.
 pub async fn drive<L: Loop>(work: L, context: &DutyContext) {
-    let (problems, reported) = watch::channel(Vec::new());
+    let (problems, reported) = watch::channel(Report::default());
     tokio::select! {
         biased;
         () = context.token.revoked() => {}
@@ -132,24 +150,24 @@ pub async fn drive<L: Loop>(work: L, context: &DutyContext) {
     }
 }
 
-async fn run_passes<L: Loop>(mut work: L, context: &DutyContext, shown: watch::Sender<Vec<Problem>>) {
+async fn run_passes<L: Loop>(mut work: L, context: &DutyContext, shown: watch::Sender<Report>) {
     let meter = LoopMeter::new(L::NAME);
     let mut changes = context.store.view().subscribe_to(L::WATCHES);
     let mut backoff = Duration::ZERO;
     loop {
         changes.mark_unchanged();
-        let mut pass = Pass { context, name: L::NAME, next: None, problems: Vec::new() };
+        let mut pass = Pass { context, name: L::NAME, next: None, problems: Vec::new(), affected: Affected::new() };
         let outcome = work.pass(&mut pass).await;
         if let Err(error) = &outcome {
             pass.report(&**error);
         }
-        let Pass { next, problems, .. } = pass;
+        let Pass { next, problems, affected, .. } = pass;
         meter.count_pass((!problems.is_empty()).then(|| context.world.now().as_second()));
         shown.send_if_modified(|shown| {
-            for (_, line) in problems.iter().filter(|problem| !shown.contains(problem)) {
+            for (_, line) in problems.iter().filter(|problem| !shown.0.contains(problem)) {
                 warn!(controller = L::NAME, error = %line, "a pass failed; retrying");
             }
-            std::mem::replace(shown, problems) != *shown
+            std::mem::replace(shown, (problems, affected)) != *shown
         });
         if outcome.is_err() {
             backoff = L::BACKOFF.next(backoff);
@@ -184,10 +202,10 @@ fn record_name(name: &str) -> &str {
 }
 
 /// Keeps a loop's record equal to its problems. While a loop works, nothing is written.
-async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::Receiver<Vec<Problem>>) {
+async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::Receiver<Report>) {
     let (name, term) = (record_name(name), context.token.term());
-    let is_stored = |lines: &[Problem]| match FAILURES.get(&context.store.view().snapshot(), name) {
-        Ok(Some(stored)) => stored.in_term(term) == lines,
+    let is_stored = |(lines, affected): &Report| match FAILURES.get(&context.store.view().snapshot(), name) {
+        Ok(Some(stored)) => stored.affected == *affected && stored.in_term(term) == *lines,
         Ok(None) => lines.is_empty(),
         Err(_) => false,
     };
@@ -199,10 +217,14 @@ async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::
             continue;
         }
         sleep(REPORT_DELAY).await;
-        let lines = problems.borrow().clone();
-        if !is_stored(&lines) {
-            let op =
-                if lines.is_empty() { FAILURES.delete(name) } else { FAILURES.put(name, &Failures::new(term, lines)) };
+        let report = problems.borrow().clone();
+        if !is_stored(&report) {
+            let (lines, affected) = report;
+            let op = if lines.is_empty() {
+                FAILURES.delete(name)
+            } else {
+                FAILURES.put(name, &Failures { affected, ..Failures::new(term, lines) })
+            };
             if let Err(error) = context.commit(Vec::new(), vec![op]).await {
                 debug!(controller = name, %error, "storing a loop's failures failed; retrying");
             }
@@ -222,6 +244,13 @@ pub fn failures(snapshot: &Snapshot, term: Term) -> Vec<(String, String)> {
         Err(error) => vec![(format!("the internal record {}", FAILURES.resource()), error.to_string())],
     });
     all.collect()
+}
+
+/// What the line about a subject sums up. [`failures`] reports a record that cannot be decoded.
+pub fn affected(snapshot: &Snapshot, term: Term, subject: &str) -> Vec<String> {
+    let stored = FAILURES.records(snapshot).filter_map(|record| FAILURES.decode(record).ok());
+    let pairs = stored.filter(|it| it.value.0 == term).flat_map(|it| it.affected);
+    pairs.filter(|(of, _)| of == subject).map(|(_, name)| name).collect()
 }
 
 #[cfg(test)]

@@ -117,3 +117,16 @@ async fn a_former_leader_writes_nothing() {
     assert!(!put(&context, "pods").await);
     assert_eq!(context.store.view().snapshot().count("pods"), 0);
 }
+
+#[tokio::test]
+async fn subjects_beyond_the_last_line_are_stored_as_affected() {
+    let context = leader(1);
+    let mut pass = Pass { context: &context, name: "a", next: None, problems: Vec::new(), affected: Affected::new() };
+    for number in 0..=MAX_LINES {
+        pass.report_about(&format!("volume {number}"), "it fails");
+    }
+    let mut snapshot = Snapshot::default();
+    snapshot.stage(&FAILURES.put("a", &Failures { affected: pass.affected, ..Failures::new(Term(1), pass.problems) }));
+    assert_eq!(affected(&snapshot, Term(1), "volume 9"), ["volume 10"]);
+    assert!(affected(&snapshot, Term(2), "volume 9").is_empty());
+}

@@ -30,7 +30,7 @@ use crate::spread::Constraint;
 pub const SURVIVORS: &str = "scheduling.barque.io/zone-loss-survivors";
 
 /// The annotation of a surge Pod, with the only node that it may be placed on. It preempts nothing.
-pub(crate) const MOVE_TO: &str = "barque.dev/move-to";
+pub(crate) const MOVE_TO: &str = barque_api::pod_move::MOVE_TO;
 
 /// One Pod.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -35,6 +35,8 @@ const MAX_NODE_LINES: usize = 10;
 pub struct Fault {
     pub kind: FaultKind,
     pub line: String,
+    /// All the nodes or policies that the line sums up.
+    pub covers: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -50,7 +52,11 @@ pub enum FaultKind {
 
 impl FaultKind {
     pub fn shown_as(self, line: String) -> Fault {
-        Fault { kind: self, line }
+        self.covering(line, Vec::new())
+    }
+
+    fn covering(self, line: String, covers: Vec<String>) -> Fault {
+        Fault { kind: self, line, covers }
     }
 }
 
@@ -200,14 +206,16 @@ fn diagnose(
         let shared =
             holders.iter().map(|(ip, pods)| format!("{ip} ({})", abridged(pods.iter().copied().map(qualified))));
         let line = format!("duplicate Pod addresses: {}; {remedy}; {MANUAL}", abridged(shared));
-        faults.push(FaultKind::Other.shown_as(line));
+        let places = holders.values().flatten().filter_map(|pod| placement(pod)).map(|(node, _)| node);
+        faults.push(FaultKind::Other.covering(line, places.collect()));
     }
     let unenforced = selecting(policies, &bridged);
     if !unenforced.is_empty() {
-        faults.push(FaultKind::Other.shown_as(format!(
+        let line = format!(
             "NetworkPolicies select Pods on Docker's bridge, where they are not enforced: {}; {remedy}; {MANUAL}",
-            abridged(unenforced)
-        )));
+            abridged(unenforced.clone())
+        );
+        faults.push(FaultKind::Other.covering(line, unenforced.into_iter().collect()));
     }
     let problems = faults.iter().map(|fault| fault.line.clone()).collect();
     let (backend, cluster_cidrs) = (config.backend, config.cluster_cidrs.clone());
@@ -221,7 +229,8 @@ fn node_faults(nodes: &BTreeMap<&str, Node>) -> Vec<Fault> {
     let rest = faults.count();
     if rest > 0 {
         let line = format!("{rest} more nodes report a fault in their NetworkUnavailable condition; {MANUAL}");
-        lines.push(FaultKind::Other.shown_as(line));
+        let faulty = nodes.iter().filter(|(_, node)| node.network_fault().is_some()).skip(MAX_NODE_LINES);
+        lines.push(FaultKind::Other.covering(line, faulty.map(|(name, _)| (*name).to_owned()).collect()));
     }
     lines
 }
@@ -257,7 +266,8 @@ fn wireguard_faults(nodes: &BTreeMap<&str, Node>, encrypts: bool) -> Vec<Fault> 
         (FaultKind::Other, problem, affected)
     };
     if !affected.is_empty() {
-        lines.push(kind.shown_as(format!("{problem}: {}; {ENCRYPTION_MANUAL}", abridged(affected))));
+        let line = format!("{problem}: {}; {ENCRYPTION_MANUAL}", abridged(affected.clone()));
+        lines.push(kind.covering(line, affected));
     }
     if dialling.len() > 1 && listening.is_empty() {
         let problem = "all nodes dial out, so none can relay their Pod traffic";
@@ -371,8 +381,9 @@ mod tests {
     fn faulty_nodes_are_listed_up_to_a_limit() {
         let mut nodes = vec![node("a", "docker://28", "False", "PeersUnreachable")];
         nodes.extend((0..20).map(|n| node(&format!("n{n}"), "docker://28", "True", "NoVxlan")));
-        let problems =
-            diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan(), false).0.problems;
+        let (NetworkStatus { problems, .. }, faults) =
+            diagnose(&nodes.iter().collect::<Vec<_>>(), &[], &[], &PodNetworksConfig::vxlan(), false);
+        assert_eq!(faults[MAX_NODE_LINES].covers.len(), 11);
         assert_eq!(
             problems[0],
             "node a cannot reach all other nodes (PeersUnreachable): a b; see docs/operate/networking.md"

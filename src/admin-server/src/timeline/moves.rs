@@ -3,7 +3,7 @@
 use barque_admin::findings::Severity::{self, Info, Warning};
 use barque_admin::timeline::Kind;
 use barque_api::node_health::UNRELIABLE;
-use barque_api::pod_move::{CAUSE, FAILED_MOVE, REPLACES, SPREAD, STUCK};
+use barque_api::pod_move::{CAUSE, FAILED_MOVE, MOVE_TO, REPLACES, SPREAD, STUCK};
 use barque_store::Record;
 
 use super::fact::{Fact, mentions};
@@ -17,7 +17,7 @@ fn annotation(record: &Record, name: &str) -> String {
 }
 
 fn entry(pod: &Record, severity: Severity, what: &str) -> Fact {
-    let (name, node) = (&pod.key().object, annotation(pod, "barque.dev/move-to"));
+    let (name, node) = (&pod.key().object, annotation(pod, MOVE_TO));
     Fact::Single(Kind::Application, severity, format!("the move of a replica to {node}, as Pod {name}, {what}"))
 }
 

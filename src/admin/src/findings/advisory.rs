@@ -52,6 +52,7 @@ mod tests {
             ("DataOutsideClaims", Severity::Info, [true, true]),
             ("NodeDiskLow", Severity::Warning, [true, false]),
             ("NodeDiskLow", Severity::Critical, [false, false]),
+            ("MasterCpuShort", Severity::Warning, [true, true]),
             ("MasterUnfit", Severity::Warning, [false, false]),
             ("OperationUnfinished", Severity::Info, [false, false]),
         ] {

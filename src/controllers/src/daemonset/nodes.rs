@@ -1,11 +1,10 @@
 //! On which nodes a daemon's Pod runs.
 
-use barque_api::k8s_openapi::api::core::v1::{
-    Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, Taint, Toleration,
-};
+use barque_api::k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use barque_api::tolerations::tolerates;
-use barque_model::selector::Predicate;
 use serde_json::{Value, json};
+
+use crate::labels::selects_node;
 
 /// What a node is for a daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +39,7 @@ pub fn default_tolerations(host_network: bool) -> Vec<Value> {
 pub fn fit(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> Fit {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let named = spec.node_name.as_deref().unwrap_or_default();
-    if !(named.is_empty() || named == name) || !selects(spec, node) {
+    if !(named.is_empty() || named == name) || !selects_node(spec, node) {
         return Fit::Never;
     }
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
@@ -49,30 +48,6 @@ pub fn fit(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> Fit {
         return Fit::Never;
     }
     if taints.iter().filter(repels).any(|taint| taint.effect == "NoSchedule") { Fit::Continue } else { Fit::Run }
-}
-
-/// Whether a node has the labels and the name that a Pod asks for.
-fn selects(spec: &PodSpec, node: &Node) -> bool {
-    let labels = node.metadata.labels.as_ref();
-    let label = |key: &str| labels.and_then(|labels| labels.get(key)).map(String::as_str);
-    let plain = spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value));
-    let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
-    let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
-    let name = node.metadata.name.as_deref().unwrap_or_default();
-    let field = |key: &str| (key == "metadata.name").then_some(name);
-    let matches = |term: &NodeSelectorTerm| {
-        let (labels, fields) = (term.match_expressions.as_deref(), term.match_fields.as_deref());
-        let (labels, fields) = (labels.unwrap_or_default(), fields.unwrap_or_default());
-        // A term without conditions selects nothing.
-        !(labels.is_empty() && fields.is_empty())
-            && labels.iter().all(|rule| holds(rule, label(&rule.key)))
-            && fields.iter().all(|rule| holds(rule, field(&rule.key)))
-    };
-    plain && required.is_none_or(|required| required.node_selector_terms.iter().any(matches))
-}
-
-fn holds(rule: &NodeSelectorRequirement, value: Option<&str>) -> bool {
-    Predicate::from_node_requirement(&rule.operator, rule.values.as_deref().unwrap_or_default()).accepts(value)
 }
 
 /// The node that a Pod runs on, or is made for.

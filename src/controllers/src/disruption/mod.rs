@@ -22,6 +22,7 @@ use barque_runtime::{
 use serde_json::json;
 
 use crate::duties::RegistrySource;
+use crate::endpointslice::without_unproven;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::selecting::Labels;
 use crate::{clock, labels, patch, pods};
@@ -149,7 +150,7 @@ fn sync(
     }
     let disrupted = Disrupted::of(&before, &selected, budget, context);
     reconcile.events.extend(disrupted.notes);
-    let healthy = selected.iter().filter(|pod| {
+    let healthy = without_unproven(selected).into_iter().filter(|pod| {
         let gone = disrupted.pods.contains_key(&*pod.record.key().object.name);
         pod.value.metadata.deletion_timestamp.is_none() && !gone && pods::is_ready(&pod.value)
     });

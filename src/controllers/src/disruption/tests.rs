@@ -170,3 +170,19 @@ fn a_stale_disruption_target_is_cleared() {
         assert_eq!(pod.get(&["status", "conditions"]).unwrap()[0]["status"], later, "{reason}");
     }
 }
+
+#[test]
+fn the_new_pod_of_a_move_is_healthy_only_once_it_gets_traffic() {
+    use barque_api::pod_move::{REPLACES, SERVING_SINCE};
+    let mut cluster = cluster();
+    replica_set(&mut cluster, 2, 3);
+    budget(&mut cluster, json!({"minAvailable": 2}));
+    let old = cluster.object("pods", "default", "p0").unwrap().uid().to_owned();
+    let new = json!({"metadata": {"labels": {REPLACES: old}}, "spec": {"containers": [{"name": "main"}]}});
+    let serving = json!({"metadata": {"annotations": {SERVING_SINCE: cluster.now_text()}}});
+    for (change, expected) in [(new, [0, 2, 2, 3]), (serving, [1, 3, 2, 3])] {
+        cluster.patch("pods", "default", "p2", change);
+        cluster.settle();
+        assert_eq!(numbers(&cluster), expected);
+    }
+}

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::machine::UNFIT;
+use barque_api::node_health::{FaultKind, Verdict};
 use barque_runtime::{Liveness, ReconcileContext, Snapshot};
 
 use crate::clock;
@@ -169,7 +169,7 @@ fn ready(node: &Node) -> &str {
 
 /// Why a node says that it cannot run Pods. `None` if it does not, or has fallen silent since.
 pub fn unfit_cause(node: &Node) -> Option<&str> {
-    let unfit = condition(node, UNFIT).filter(|it| it.status == "True" && ready(node) != "Unknown")?;
+    let unfit = Verdict::of(node).faults.into_iter().find(|it| it.kind == FaultKind::Unfit)?.condition?;
     Some(unfit.message.as_deref().unwrap_or("no cause was given"))
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
+use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Service};
 use barque_api::node_health::Verdict;
 use barque_api::stuck::Stuck;
 use barque_runtime::{
@@ -21,7 +21,8 @@ use super::taints::{self, Patience, patience};
 use super::zones::most_are_unfit;
 use super::{NODES, NOT_READY, all_nodes, node_taints, unfit_cause};
 use crate::indexes::{Indexes, Typed};
-use crate::{patch, pods};
+use crate::selecting::pairs;
+use crate::{labels, patch, pods};
 
 /// Longer than the period of the agents' tests, so that all nodes with a common fault have reported it.
 const DELAY: Duration = Duration::from_secs(7);
@@ -64,12 +65,30 @@ fn may_be_running(pod: &Pod) -> bool {
         })
 }
 
+/// Whether clients may use a running Pod that is not ready: through its node's ports, or a Service that ignores
+/// readiness. Or only the leader has marked it, while its node was silent.
+fn may_serve_unready(pod: &Pod, context: &ReconcileContext) -> bool {
+    let Some(spec) = pod.spec.as_ref().filter(|_| pods::phase(pod) == "Running") else { return false };
+    let mut ports = spec.containers.iter().flat_map(|it| it.ports.iter().flatten());
+    let publishes = |service: &Service| {
+        let ignoring = service.spec.as_ref().filter(|it| it.publish_not_ready_addresses == Some(true));
+        let selector = ignoring.and_then(|it| it.selector.clone()).filter(|it| !it.is_empty());
+        selector.is_some_and(|it| labels::matches(&pairs(it), pod.metadata.labels.as_ref()))
+    };
+    let mut services = context.snapshot.list("services", pod.metadata.namespace.as_deref());
+    spec.host_network == Some(true)
+        || ports.any(|it| it.host_port.is_some_and(|port| port != 0))
+        || pods::condition(pod, "Ready").is_some_and(|it| it.reason.as_deref() == Some("NodeNotReady"))
+        || services.any(|it| it.typed::<Service>().is_ok_and(|service| publishes(&service)))
+}
+
 /// Whether a node's health, taints and labels allow the Pod's replacement. Room is the scheduler's concern.
 fn could_take(node: &Node, pod: &Pod) -> bool {
-    let mut selector = pod.spec.iter().flat_map(|spec| spec.node_selector.iter().flatten());
-    selector.all(|(key, value)| node.metadata.labels.as_ref().and_then(|labels| labels.get(key)) == Some(value))
+    let verdict = Verdict::of(node);
+    pod.spec.as_ref().is_some_and(|spec| labels::selects_node(spec, node))
         && node_taints(node).iter().all(|it| it.effect == "PreferNoSchedule" || patience(pod, it) != Patience::None)
-        && Verdict::of(node).takes_pods()
+        && verdict.takes_pods()
+        && !verdict.is_last_resort()
 }
 
 /// Whether a Pod is of no use where it is, and its replacement would go to another node.
@@ -81,7 +100,7 @@ fn should_move(pod: &Pod, nodes: &[Typed<Node>], context: &ReconcileContext) -> 
         && patience(pod, &taint("NoSchedule")) == Patience::None
         && twins::tie(&context.snapshot, pod).is_none()
         && template(pod, &context.snapshot).and_then(|it| it.spec?.node_name).is_none_or(|name| name.is_empty())
-        && !(may_be_running(pod) && must_end_first(pod, &context.snapshot))
+        && !(may_be_running(pod) && (must_end_first(pod, &context.snapshot) || may_serve_unready(pod, context)))
         && nodes.iter().any(|node| could_take(&node.value, pod))
 }
 

@@ -81,6 +81,8 @@ pub(crate) async fn run(core: Arc<Core>) {
                 return;
             }
         }
+        // A campaign that waited for the disk or a peer is no shortage of CPU time.
+        let expected = next.max(Instant::now());
         tokio::select! {
             () = sleep_until(next) => {}
             changed = changes.changed() => {
@@ -93,7 +95,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         }
         let woken = Instant::now();
-        core.cpu.lock().delays.note(woken, woken.saturating_duration_since(next));
+        core.cpu.lock().delays.note(woken, woken.saturating_duration_since(expected));
         if !leads {
             // After a local stall, the leader's messages may be waiting unread.
             core.election_timer().regularity.note_event(woken, next, timeouts.heartbeat);

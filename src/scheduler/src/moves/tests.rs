@@ -354,7 +354,15 @@ fn a_stuck_pod_is_reported_and_makes_way_only_if_nothing_of_it_runs() {
         "name": "db", "image": "i", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}},
     }));
     let local = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
+    let with_init = |state: Value| {
+        let mut pod = waiting("ImagePullBackOff");
+        pod["status"]["initContainerStatuses"] =
+            json!([{"name": "init", "image": "i", "imageID": "", "ready": false, "restartCount": 0, "state": state}]);
+        pod
+    };
     for (spec, status, expected) in [
+        (&apart, with_init(json!({"running": {}})), ""),
+        (&apart, with_init(json!({"terminated": {"exitCode": 0}})), "create on a2, delete p0"),
         (&apart, waiting("ImagePullBackOff"), "create on a2, delete p0"),
         (&apart, partly.clone(), ""),
         (&local, partly, ""),

@@ -101,17 +101,16 @@ impl<'a> Replica<'a> {
         matches!(self.outline.phase.as_str(), "Succeeded" | "Failed")
     }
 
-    /// A Pod is also `Pending` while only some of its containers run.
+    /// A Pod is also `Pending` while only some of its containers run. Init containers that have completed do not count.
     pub fn has_never_run(&self) -> bool {
+        if self.outline.phase != "Pending" {
+            return false;
+        }
+        let status = self.record.field(&["status"]).unwrap_or_default();
+        let [mut init, mut main] =
+            ["initContainerStatuses", "containerStatuses"].map(|list| status[list].as_array().into_iter().flatten());
         let waits = |it: &Value| it["state"].get("waiting").is_some() && it["lastState"].get("terminated").is_none();
-        self.outline.phase == "Pending"
-            && self
-                .record
-                .field(&["status", "containerStatuses"])
-                .iter()
-                .filter_map(Value::as_array)
-                .flatten()
-                .all(waits)
+        init.all(|it| waits(it) || it["state"]["terminated"]["exitCode"] == 0) && main.all(waits)
     }
 
     fn condition(&self, kind: &str) -> Option<&PodCondition> {

@@ -26,7 +26,7 @@ pub fn of_network(fault: &Fault, is_rolling: bool) -> Finding {
         FaultKind::Unencrypted | FaultKind::Other => (Severity::Warning, None),
     };
     let finding = Finding::new(Area::Network, &fault.line, "run `barque doctor` on the nodes in question");
-    finding.coded(NETWORK_FAULT, severity).shared_by(node)
+    finding.coded(NETWORK_FAULT, severity).shared_by(node).affecting(fault.covers.clone())
 }
 
 #[cfg(test)]

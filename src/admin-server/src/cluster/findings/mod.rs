@@ -84,6 +84,9 @@ impl ClusterPaths {
         if let Some(finding) = health.findings.iter_mut().find(|it| it.code == "MasterNodeLinkDown") {
             finding.affected = broken_links.iter().map(|link| link.node.clone()).collect();
         }
+        if let Some(finding) = health.findings.iter_mut().find(|it| it.code == "UniquePodsBlocked") {
+            finding.affected = crate::unique_pods::blocking_nodes(&snapshot, term);
+        }
         for (area, step) in [(Area::Backups, Step::Write), (Area::OffSite, Step::Upload)] {
             for member in self.store.members() {
                 let failing = failures::problems(&snapshot, std::slice::from_ref(&member), step);
@@ -91,7 +94,8 @@ impl ClusterPaths {
             }
         }
         for (subject, line) in barque_runtime::loops::failures(&snapshot, term) {
-            health.findings.push(lines::of_controller(&subject, &line, "ControllerFailing"));
+            let affected = barque_runtime::loops::affected(&snapshot, term, &subject);
+            health.findings.push(lines::of_controller(&subject, &line, "ControllerFailing").affecting(affected));
         }
         let unwatched = barque_releases::problem(&snapshot, status.term);
         health.findings.extend(unwatched.map(|line| lines::of_controller("releases", &line, "ReleasesUnwatched")));

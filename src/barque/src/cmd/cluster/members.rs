@@ -264,13 +264,13 @@ fn worst_first(findings: &[Finding]) -> Vec<&Finding> {
 }
 
 /// The lines below a problem. A master of 0.3.0 sends no severity and no start.
-fn details(Finding { remedy, impact, severity, since, advisory, .. }: &Finding) -> String {
+fn details(Finding { code, remedy, impact, severity, since, advisory, .. }: &Finding) -> String {
     let mut text = format!("  fix: {remedy}\n");
     text.extend((!impact.is_empty()).then(|| format!("  affects: {impact}\n")));
     text.extend(since.as_ref().map(|since| format!("  {severity}, since {since}\n")));
     if *advisory {
-        let until =
-            if *severity == Severity::Info { "" } else { " until you opt in; see `barque cluster config defaults`" };
+        let is_always = *severity == Severity::Info || code == "MasterCpuShort";
+        let until = if is_always { "" } else { " until you opt in; see `barque cluster config defaults`" };
         let _ = writeln!(text, "  advisory: --check ignores it{until}");
     }
     text

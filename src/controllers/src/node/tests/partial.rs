@@ -1,5 +1,8 @@
 //! Unfit nodes, and brakes: what is predicted and reported is what happens.
 
+use barque_api::machine::UNFIT;
+use barque_api::node_health::UNRELIABLE;
+
 use super::*;
 use crate::node::unfit::UnfitNodeController;
 
@@ -151,5 +154,35 @@ fn a_partitioned_node_gets_pods_only_while_all_are_partitioned() {
         cluster.patch_status("nodes", "", name, json!({"conditions": [{"type": "Ready", "status": "True"}, network]}));
         pass(&mut cluster, 12, &NAMES[..2]);
         assert_eq!(taints_of(&cluster, "n0").len(), taints, "{name} {status}");
+    }
+}
+
+#[test]
+fn an_unready_pod_stays_on_an_unfit_node_if_it_may_serve_or_no_node_is_better() {
+    let term = json!({"matchExpressions": [{"key": "gpu", "operator": "Exists"}]});
+    let affinity = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}});
+    for (resource, namespace, name, spec, evictions) in [
+        ("services", "default", "web", json!({"publishNotReadyAddresses": false}), 1),
+        ("services", "default", "web", json!({"publishNotReadyAddresses": true}), 0),
+        ("pods", "default", "n0", json!({"hostNetwork": true}), 0),
+        ("pods", "default", "n0", json!({"affinity": {"nodeAffinity": affinity}}), 0),
+        ("nodes", "", "n1", json!({"taints": [{"key": UNRELIABLE, "effect": "PreferNoSchedule"}]}), 0),
+    ] {
+        let (mut cluster, labels) = (running("ab"), json!({"app": "web"}));
+        let service = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": {"selector": labels}});
+        cluster.create("services", service);
+        cluster.patch("pods", "default", "n0", json!({"metadata": {"labels": labels}}));
+        cluster.patch(resource, namespace, name, json!({"spec": spec}));
+        let status = json!({
+            "phase": "Running",
+            "conditions": [
+                {"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": "True"},
+            ],
+            "containerStatuses": [{"name": "main", "state": {"running": {}}}],
+        });
+        cluster.patch_status("pods", "default", "n0", status);
+        set_unfit(&mut cluster, "n0", "True");
+        pass(&mut cluster, 20, &NAMES[..2]);
+        assert_eq!(evicted(&cluster), evictions, "{spec}");
     }
 }
