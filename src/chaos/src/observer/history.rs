@@ -148,7 +148,7 @@ impl History {
         self.clients
             .iter()
             .flat_map(|it| &it.statuses)
-            .any(|(_, problems)| problems.as_ref().is_some_and(Vec::is_empty))
+            .any(|(_, problems)| problems.as_ref().is_some_and(|all| all.iter().all(Problem::is_advisory)))
     }
 
     /// How many of the reads that were sent from `since` on have failed.

@@ -20,7 +20,8 @@ const MASTER_FAULTS: &[&str] = &[
     "TlsHandshakeFailing",
 ];
 const REFUSED_WRITES: &[&str] = &["DatastoreQuotaExceeded", "WebhookFailing"];
-const LATE_WRITES: &[&str] = &["MasterCpuShort", "MasterDisksSlow"];
+const CPU_SHORT: &str = "MasterCpuShort";
+const LATE_WRITES: &[&str] = &[CPU_SHORT, "MasterDisksSlow"];
 /// Pods do not run or cannot be reached. An operation, such as a volume's move, may have stopped them.
 const WORKLOAD_FAULTS: &[&str] = &[
     "ImageLost",
@@ -54,7 +55,7 @@ pub(super) enum Symptom {
     ApplicationDown,
 }
 
-/// A line of a status's `problems`.
+/// A line of a status's `problems`, or its advisory finding about CPU time.
 #[derive(Debug, Clone)]
 pub(super) struct Problem {
     pub line: String,
@@ -69,7 +70,13 @@ impl Problem {
             let code = status["findings"][index]["code"].as_str().map(str::to_owned);
             Some(Self { line: line.as_str()?.to_owned(), code })
         });
-        problems.collect()
+        let advisory = status["findings"].as_array().into_iter().flatten().filter(|it| it["code"] == CPU_SHORT);
+        // Without its line, it does not count as naming a machine that has another fault.
+        problems.chain(advisory.map(|_| Some(Self { line: String::new(), code: Some(CPU_SHORT.to_owned()) }))).collect()
+    }
+
+    pub fn is_advisory(&self) -> bool {
+        self.code.as_deref() == Some(CPU_SHORT)
     }
 
     pub fn names_any(&self, names: &[&str]) -> bool {
@@ -89,5 +96,18 @@ impl Problem {
                 is_in(&[NO_QUORUM, WORKLOAD_FAULTS]) || (is_in(&[MASTER_FAULTS]) && self.names_any(&[reporter]))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortage_of_cpu_time_explains_late_writes_although_it_is_advisory() {
+        let status = serde_json::json!({"problems": [], "findings": [{"code": CPU_SHORT, "problem": "m1"}]});
+        let found = Problem::all_of(&status).unwrap().remove(0);
+        assert!(found.is_advisory() && found.explains(Symptom::LateWrites, "m1"));
+        assert!(!found.explains(Symptom::FailedReads, "m1") && !found.names_any(&["m1"]));
     }
 }
