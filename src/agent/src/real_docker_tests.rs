@@ -569,6 +569,24 @@ async fn being_attached_ends_well_whatever_the_container_does() {
     assert_eq!(end["containerStatuses"][0]["state"]["terminated"]["exitCode"], 7);
 }
 
+/// Keeps out a success that is reported when the input ends, while the process still runs.
+#[tokio::test]
+async fn an_exec_ends_with_its_process_and_not_with_its_input() {
+    let Some(mut bench) = bench().await else { return };
+    bench.set(&bench.pod(json!({"terminationGracePeriodSeconds": 1, "containers": [shell("a", WAIT)]})));
+    bench.running().await;
+    for (tty, stdout) in [(true, true), (false, false)] {
+        let command = [BUSYBOX, "sh", "-c", "read code; /bin/busybox sleep 0.3; exit $code"].map(str::to_owned).into();
+        let start = ExecStart { uid: bench.uid(), container: "a".into(), command, ..ExecStart::default() };
+        let start = ExecStart { stdin: true, stdout, tty, ..start };
+        let input = futures::stream::iter([Ok(ExecInput { kind: Some(exec_input::Kind::Stdin("3\n".into())) })]);
+        let output = Arc::clone(&bench.node().runtime).exec(start, Box::pin(input)).await.expect("starts");
+        let all = output.map(|message| message.expect("no failure").kind.expect("a kind")).collect::<Vec<_>>();
+        let all = tokio::time::timeout(PATIENCE, all).await.expect("ends");
+        assert_eq!(all.last(), Some(&exec_output::Kind::ExitCode(3)), "tty: {tty}");
+    }
+}
+
 #[tokio::test]
 async fn containers_that_nobody_assigned_go_only_after_a_complete_order() {
     let Some(mut bench) = bench().await else { return };

@@ -3,8 +3,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
+use std::time::Duration;
 
-use barque_proto::v1::{ExecOutput, ExecStart, PortStart, exec_input, exec_output, port_input};
+use barque_proto::v1::{ExecInput, ExecOutput, ExecStart, PortStart, exec_input, exec_output, port_input};
 use bollard::container::{AttachContainerResults, LogOutput};
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::{
@@ -19,6 +20,7 @@ use tonic::Status;
 
 use super::read_ahead;
 use crate::dial;
+use crate::engine::exec::exit_code;
 use crate::engine::{Engine, message};
 use crate::pods::model::{Observed, RunState};
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, PortInputs};
@@ -27,6 +29,8 @@ use crate::runtime::{ExecInputs, ExecOutputs, LogStream, PortInputs};
 const MAX_WAITING: usize = 16;
 /// Bytes read from a port at once.
 const CHUNK: usize = 32 << 10;
+/// How long the engine may take to report an exit after the last output.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Reply = Result<ExecOutput, Status>;
 
@@ -142,6 +146,7 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
             return Err(Status::internal("the process runs detached"));
         };
         let output = output.filter(move |chunk| std::future::ready(!discards_output || chunk.is_err()));
+        let input = if start.tty { without_end(input) } else { input };
         let (sender, receiver) = mpsc::channel::<Reply>(MAX_WAITING);
         let task = tokio::spawn(async move {
             let terminal = Terminal::Exec(exec.clone());
@@ -150,6 +155,14 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
         });
         Ok(Box::pin(fed(receiver, task)))
     }
+}
+
+/// A terminal has no end of input. The engine would detach instead, and drop the output and the exit code.
+fn without_end(input: ExecInputs) -> ExecInputs {
+    let data = input.filter(|message| {
+        std::future::ready(!matches!(message, Ok(ExecInput { kind: Some(exec_input::Kind::EndOfInput(_)) })))
+    });
+    Box::pin(data.chain(futures::stream::pending()))
 }
 
 /// Connects a client to a container's streams.
@@ -227,8 +240,14 @@ async fn exit_of_process(engine: &Engine, id: &str, copied: Result<(), Status>) 
     if seen.running == Some(true) {
         copied?;
     }
-    let code = seen.exit_code.and_then(|code| i32::try_from(code).ok());
-    reply(exec_output::Kind::ExitCode(code.unwrap_or(0)))
+    let code = match seen.exit_code {
+        Some(code) => code,
+        None => tokio::time::timeout(EXIT_TIMEOUT, exit_code(engine, id))
+            .await
+            .map_err(|_| Status::aborted("Docker ended the stream, but the process still runs"))?
+            .map_err(failed)?,
+    };
+    reply(exec_output::Kind::ExitCode(code as i32))
 }
 
 /// As with kubelets, being attached ends well however the container does: its
