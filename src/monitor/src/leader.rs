@@ -246,7 +246,7 @@ impl<'a> Evaluations<'a> {
             match step {
                 Some(step) => self.tracker.mark_alert_sent(name, &step),
                 None => {
-                    self.tracker.mark_sent(name, |severity, is_application| receiver.wants(severity, is_application))
+                    self.tracker.mark_sent(name, |severity, is_application| receiver.wants(severity, is_application));
                 }
             }
             if began.elapsed() < SHORT_PERIOD

@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn probes_of_masters_decide_for_the_api_and_for_no_other_service() {
         let master = SocketAddr::from(([10, 0, 0, 1], 6443));
-        let endpoint: Endpoint = barque_model::typed::from_value(json!({"addresses": [master.ip()]})).unwrap();
+        let endpoint: Endpoint = serde_json::from_value(json!({"addresses": [master.ip()]})).unwrap();
         let avoided = |dead: &DeadPeers| {
             ["kubernetes", "database"].map(|name| {
                 let service = json!({"metadata": {"namespace": "default", "name": name}});

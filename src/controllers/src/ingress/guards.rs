@@ -85,7 +85,7 @@ impl Controller for Guards {
                 None => changes.push(patch::create(storage, object)),
                 Some(record) if has_fields(&record.object().0, &object.0) => {}
                 Some(record) => {
-                    changes.push(patch::write_to(storage, record, WriteKind::Patch(Value::Object(object.0))))
+                    changes.push(patch::write_to(storage, record, WriteKind::Patch(Value::Object(object.0))));
                 }
             }
         }
