@@ -9,6 +9,8 @@ mod parse;
 
 use serde_json::Value;
 
+use crate::json_span::length;
+
 pub use parse::{RESERVED_PREFIX, depth, from_untrusted, map_has_reserved_key, read, read_converted, read_within};
 
 /// First byte of U+2028 and U+2029, which Go escapes, and of many other characters.
@@ -167,33 +169,6 @@ fn find<'a>(object: &'a [u8], name: &str) -> Option<(&'a [u8], &'a [u8])> {
 fn past(text: &[u8], sign: u8) -> Option<&[u8]> {
     let (first, rest) = text.trim_ascii_start().split_first()?;
     (*first == sign).then_some(rest.trim_ascii_start())
-}
-
-/// Length of the value with which the rest of an object begins.
-pub(crate) fn length(text: &[u8]) -> Option<usize> {
-    if !matches!(*text.first()?, b'"' | b'[' | b'{') {
-        return text.iter().position(|byte| matches!(*byte, b',' | b'}'));
-    }
-    let (mut depth, mut bytes) = (0_usize, text.iter());
-    loop {
-        match *bytes.next()? {
-            b'"' => loop {
-                match *bytes.next()? {
-                    b'"' => break,
-                    b'\\' => {
-                        bytes.next();
-                    }
-                    _ => {}
-                }
-            },
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth -= 1,
-            _ => {}
-        }
-        if depth == 0 {
-            return Some(text.len() - bytes.as_slice().len());
-        }
-    }
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub mod compose;
 pub mod crd;
 pub mod hex;
 pub mod json;
+mod json_span;
 pub mod member;
 pub mod names;
 pub mod networks;

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::check::whole_zero;
 use super::{Field, StructRef, Type, TypeDef, Zero, builtin};
-use crate::json;
+use crate::json_span;
 
 /// In the order of [`Schema::types`](super::Schema::types).
 static TABLE: LazyLock<Vec<ServedKeys>> = LazyLock::new(|| {
@@ -135,7 +135,7 @@ struct Scan<'a> {
 
 impl Scan<'_> {
     fn skip(&self, start: usize) -> Option<usize> {
-        Some(start + json::length(self.text.get(start..)?)?)
+        Some(start + json_span::length(self.text.get(start..)?)?)
     }
 
     fn after_comma(&self, at: usize) -> usize {
