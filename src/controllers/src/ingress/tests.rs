@@ -163,6 +163,10 @@ fn with_definitions(is_strict: bool, definitions: usize) -> Cluster {
 
 fn put(cluster: &mut Cluster, storage: &'static str, name: &str, mut object: Value) {
     (object["metadata"]["namespace"], object["metadata"]["name"]) = (json!("shop"), json!(name));
+    let kinds = [(INGRESS_ROUTES, "IngressRoute"), (MIDDLEWARES, "Middleware"), (TLS_OPTIONS, "TLSOption")];
+    if let Some((_, kind)) = kinds.into_iter().find(|(custom, _)| *custom == storage) {
+        (object["apiVersion"], object["kind"]) = (json!("traefik.io/v1alpha1"), json!(kind));
+    }
     cluster.create(storage, object);
     cluster.settle();
 }

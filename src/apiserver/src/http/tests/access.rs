@@ -257,7 +257,7 @@ async fn nobody_grants_what_they_do_not_have() {
     post(&cluster, "jane", &bindings, binding("x", "small", "eve")).await.expect(201);
     post(&cluster, "jane", &bindings, binding("y", "cluster-admin", "eve")).await.expect(403);
     let missing = post(&cluster, "jane", &bindings, binding("z", "none", "eve")).await.expect(404);
-    assert_eq!(missing["details"]["kind"], "rolebindings");
+    assert_eq!(missing["details"]["kind"], "clusterrolebindings");
     // An escalation is refused before what is invalid.
     post(&cluster, "jane", &bindings, binding("a%b", "cluster-admin", "eve")).await.expect(403);
     post(&cluster, "jane", &bindings, binding("a%b", "small", "eve")).await.expect(422);
