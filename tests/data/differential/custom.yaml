@@ -126,3 +126,6 @@
 - match: '^definitions: fields .*x-embedded-resource.*/default/metadata/odd '
   kind: promise
   why: Input rule. Upstream silently drops unknown metadata from a definition's default. Barque stores what was sent; objects get the same default from both.
+- match: '^definitions: .* \| /status \| Barque: \[201, null\] \| Kubernetes: \[422, \["spec.selectableFields: Invalid value: \\"\\": may only be set when[^"]*"\]\]$'
+  kind: promise
+  why: Compatibility (accepted requests stay accepted). 0.4.0 accepts versions with the same selectableFields and different schemas. Upstream then looks for a shared schema, and finds none.

@@ -169,3 +169,9 @@
 - match: '^resource\S*/resourceclaims: status.devices.*/causes \| Barque: \[.*must be an allocated device.* \| Kubernetes: \[.*\{\\"Driver\\":\{\}'
   kind: wording
   why: Barque names the device; upstream shows an internal struct without its content.
+- match: '^resource\S*/resourceslices: \w+ spec.devices (= .\[\].|left out) \| /body/(spec/|metadata/managedFields/0/fieldsV1/f:spec/f:)devices \| Barque: "<absent>" \| Kubernetes: (null|\{\})$'
+  kind: version
+  why: In 1.36 `devices` has `omitempty`, so an empty list is neither sent nor owned.
+- match: '^v1/pods: .* \| /warnings \| Barque: \[\] \| Kubernetes: \["299 - \\"spec.volumes\[0\].(cephfs|glusterfs|rbd): deprecated in [^"]*""\]$'
+  kind: wording
+  why: Upstream warns that these volumes no longer work. Barque mounts them.

@@ -37,3 +37,6 @@
 - match: '^claims: .*matchAttribute: /.*/causes \| Barque: \[.*the domain must not be empty'
   kind: version
   why: Later versions than 1.34 call these invalid, not missing.
+- match: '^claims: .*/causes \| Barque: \["[^,]*192.0.02.1/24\\": must be a valid address in CIDR form[^"]*"\] \| Kubernetes: \["[^,]*must be in canonical form[^,]*$'
+  kind: wording
+  why: Both refuse an address with leading zeros. Upstream also suggests its canonical form.

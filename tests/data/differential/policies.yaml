@@ -21,9 +21,9 @@
   kind: promise
   why: Create an object with two webhooks, of which the first appends to a list and is IfNeeded, and the second's patch changes nothing. 0.4.0 appends once. Upstream sees a change in the fractional seconds of managedFields, and appends twice.
 
-- match: '^journey: scale \| /heard/0/review/request/object/(status/replicas|status/selector|metadata/(uid|creationTimestamp|resourceVersion)) \|'
+- match: '^journey: scale \| /heard/0/review/request/object/(status/replicas|status/selector|metadata/(uid|creationTimestamp|resourceVersion|managedFields/0/fieldsV1/f:status)) \|'
   kind: promise
-  why: Compatibility (the same input does the same). A mutating webhook or policy that reads the status or uid of a Scale gets the real ones. Upstream shows only what a PUT has sent, so such a check would fail or see 0 replicas.
+  why: Compatibility (the same input does the same). A mutating webhook or policy that reads the status or uid of a Scale gets the real ones. Upstream shows only what a PUT has sent, so such a check would fail or see 0 replicas. It also makes the writer the manager of that 0.
 - match: '^journey: delete with old options \| /heard/\d/review/request/options/propagationPolicy \| Barque: "Background"'
   kind: promise
   why: Compatibility (a released guard stays). A review also has the propagationPolicy that orphanDependents means, so the older option cannot bypass a policy on it.

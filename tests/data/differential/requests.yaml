@@ -199,3 +199,6 @@
 - match: '^bodies: (micro)?time "9999-12-31\S+ \| /status'
   kind: promise
   why: Compatibility (old and new members work together). Released members decode times with `k8s-openapi`, which ends a day earlier, so they could not read such an object.
+- match: '^bodies: (micro)?time "0001-01-01\S+ \| /body/(taints/0/timeAdded|spec/renewTime) \| Barque: "<absent>" \| Kubernetes: null$'
+  kind: promise
+  why: Read an object without this optional time, patch in the zero time, then PUT what was read. In 0.4.0 the patch changes nothing and the PUT succeeds. Serving null would need a stored change, so the PUT would get 409.

@@ -46,9 +46,3 @@
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
   kind: promise
   why: Create a Service, patch it to ExternalName, then apply internalTrafficPolicy Local as another manager. 0.4.0 accepts that. Upstream keeps an owner of the dropped field, and returns 409.
-- match: '\| Barque: \[\] \| Kubernetes: null$'
-  kind: promise
-  why: Compatibility (the same input does the same). A required list that is stored empty is served so. With null, writing back what was read would change the object.
-- match: '/eventTime \| Barque: "[^"]+" \| Kubernetes: null$'
-  kind: version
-  why: The schema of events.k8s.io in 1.36 requires eventTime, and generated clients reject null. Barque shows firstTimestamp there.

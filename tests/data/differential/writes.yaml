@@ -116,3 +116,6 @@
 - match: 'ExternalName.*/fieldsV1/f:spec/f:internalTrafficPolicy \| Barque: "<absent>"'
   kind: promise
   why: Create a Service, patch it to ExternalName, then apply internalTrafficPolicy Local as another manager. 0.4.0 accepts that. Upstream keeps an owner of the dropped field, and returns 409.
+- match: '^lives: batch/v1/cronjobs, .* \| /body/metadata/annotations/barque.dev/schedule-changed \| Barque: "<now>" \| Kubernetes: "<absent>"$'
+  kind: promise
+  why: Compatibility (the same input does the same). Barque records when a schedule was edited, so that no Job starts for an earlier time.

@@ -31,7 +31,15 @@ fn row(object: &Object, _: Timestamp) -> Vec<Value> {
     vec![json!(object.name()), json!(object.text(&["metadata", "creationTimestamp"]))]
 }
 
+fn default_stored_versions(crd: &mut Object) {
+    if crd.at("status").list("storedVersions").is_empty() {
+        remember_storage_version(crd);
+    }
+}
+
 fn default(crd: &mut Object) {
+    // Before managers are recorded, or a writer that omits the list would own it.
+    default_stored_versions(crd);
     let Some(Value::Object(spec)) = crd.0.get_mut("spec") else { return };
     if let Some(Value::Object(names)) = spec.get_mut("names") {
         let kind = names.text("kind").to_owned();
@@ -122,11 +130,7 @@ pub(super) fn rows() -> Vec<Resource> {
         default,
         prepare_create,
         prepare_update,
-        prepare_status: |crd, _, _| {
-            if crd.at("status").list("storedVersions").is_empty() {
-                remember_storage_version(crd);
-            }
-        },
+        prepare_status: |crd, _, _| default_stored_versions(crd),
         validate_create: check::validate_create,
         validate_update: check::validate_update,
         validate_status_update: check::validate_status_update,

@@ -102,6 +102,10 @@ impl Trail<'_> {
     }
 }
 
+/// Types in which an empty list differs from null, as upstream. Elsewhere, keeping it
+/// would make a reapplied manifest change what a release has stored.
+const KEEP_EMPTY_LISTS: [&str; 2] = ["CustomResourceDefinitionStatus", "TokenRequestSpec"];
+
 struct Walk {
     findings: Findings,
     /// See [`normalize_whole`].
@@ -130,7 +134,11 @@ impl Walk {
                 return !value.as_str().is_some_and(time::is_zero);
             }
             let collection = matches!(field.ty, Type::List { .. } | Type::Map { .. });
-            field.required || !collection || !is_empty(value) || is_near_top && field.name == "managedFields"
+            field.required
+                || !collection
+                || !is_empty(value)
+                || KEEP_EMPTY_LISTS.contains(&def.short_name())
+                || is_near_top && field.name == "managedFields"
         });
         if self.whole {
             // The structs at the top come with the defaults, see `complete`.

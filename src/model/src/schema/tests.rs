@@ -289,3 +289,16 @@ fn unusual_spellings_that_go_reads_are_normalized() {
     assert_eq!(secret, object(expected));
     assert_eq!(normalize(&mut object(json!({"data": {"a": [256]}})), shape).type_errors.len(), 1);
 }
+
+#[test]
+fn an_empty_list_that_differs_from_null_is_kept() {
+    for (group, kind, path) in [
+        ("authentication.k8s.io", "TokenRequest", ["spec", "audiences"]),
+        ("apiextensions.k8s.io", "CustomResourceDefinition", ["status", "conditions"]),
+    ] {
+        let mut whole = object(json!({}));
+        whole.set(&path, json!([]));
+        assert!(normalize_whole(&mut whole, builtin().kind(group, "v1", kind).expect("known")).is_empty());
+        assert_eq!(whole.get(&path), Some(&json!([])), "{kind}");
+    }
+}

@@ -17,8 +17,26 @@ use crate::auth::Authorizer;
 use crate::request::{Admission, AdmissionRequest};
 use crate::shape::{shape_of, why_unreadable};
 
-/// The binding that has failed, unless it is the policy itself, and why.
-type Fault = (Option<String>, String);
+/// What has failed, and why.
+enum Fault {
+    /// The policy's configuration.
+    Policy(String),
+    /// The configuration of the named binding.
+    Binding(String, String),
+    /// A condition or mutation, under the named binding.
+    Evaluation(String, String),
+}
+
+impl Fault {
+    fn message(&self, policy: &str) -> String {
+        match self {
+            Self::Policy(why) => format!("policy '{policy}' denied request: {why}"),
+            Self::Binding(binding, why) | Self::Evaluation(binding, why) => {
+                format!("policy '{policy}' with binding '{binding}' denied request: {why}")
+            }
+        }
+    }
+}
 
 /// Lets the bound policies change objects.
 pub(in crate::admission) struct MutatingPolicies {
@@ -45,15 +63,15 @@ impl MutatingPolicies {
         let row = match select::matching_row(&registry, &definition.constraints, request, object) {
             Ok(Some(row)) => row,
             Ok(None) => return Ok(Vec::new()),
-            Err(why) => return Ok(vec![(None, format!("failed to configure policy: {why}"))]),
+            Err(why) => return Ok(vec![Fault::Policy(format!("failed to configure policy: {why}"))]),
         };
         let kind = match select::param_row(&registry, definition) {
             Ok(kind) => kind,
-            Err(why) => return Ok(vec![(None, format!("failed to configure policy: {why}"))]),
+            Err(why) => return Ok(vec![Fault::Policy(format!("failed to configure policy: {why}"))]),
         };
         let mut failures = Vec::new();
         for binding in &policy.bindings {
-            let of_binding = |why: String| (Some(binding.name.clone()), why);
+            let of_binding = |why: String| Fault::Binding(binding.name.clone(), why);
             if let Some(constraints) = &binding.constraints {
                 match select::matching_row(&registry, constraints, request, object) {
                     Ok(Some(_)) => {}
@@ -68,7 +86,7 @@ impl MutatingPolicies {
                 Ok(params) => {
                     for params in &params {
                         let failed = self.invoke(definition, binding, request, &row, params, object)?;
-                        failures.extend(failed.into_iter().map(of_binding));
+                        failures.extend(failed.into_iter().map(|why| Fault::Evaluation(binding.name.clone(), why)));
                     }
                 }
                 Err(why) => failures.push(of_binding(format!("failed to configure binding: {why}"))),
@@ -221,18 +239,15 @@ impl Admission for MutatingPolicies {
         if select::is_exempt(request) {
             return Ok(());
         }
-        let mut messages = Vec::new();
+        let (mut messages, mut is_invalid) = (Vec::<String>::new(), false);
         for policy in policies.iter() {
             let failures = self.ask(policy, request, object)?;
             if policy.definition.ignore_failures {
                 continue;
             }
-            for (binding, why) in failures {
-                let name = &policy.definition.name;
-                messages.push(match binding {
-                    Some(binding) => format!("policy '{name}' with binding '{binding}' denied request: {why}"),
-                    None => format!("policy '{name}' denied request: {why}"),
-                });
+            for fault in failures {
+                is_invalid |= messages.is_empty() && matches!(fault, Fault::Evaluation(..));
+                messages.push(fault.message(&policy.definition.name));
             }
         }
         let Some(first) = messages.first() else { return Ok(()) };
@@ -242,10 +257,12 @@ impl Admission for MutatingPolicies {
             .into_iter()
             .map(|message| Cause { reason: String::new(), message, field: String::new() })
             .collect();
-        // Kubernetes sends this reason with code 403.
-        let mut status = error.to_value();
-        status["reason"] = Json::from("Invalid");
-        error.made_elsewhere = Some(Box::new(status));
+        // Kubernetes sends this reason with code 403 if the first fault is a failed evaluation.
+        if is_invalid {
+            let mut status = error.to_value();
+            status["reason"] = Json::from("Invalid");
+            error.made_elsewhere = Some(Box::new(status));
+        }
         Err(error)
     }
 }
