@@ -228,7 +228,10 @@ pub const GENERATIONS: &[Generation] = &[
                 change: "Traefik restarts, serves its CRDs, and refuses routes whose restrictions it cannot enforce.",
             },
         ],
-        as_a_whole: &["An Ingress whose restrictions nothing enforces fails `barque cluster status --check`.", "A CronJob that keeps failing fails `barque cluster status --check --applications`."],
+        as_a_whole: &[
+            "An Ingress whose restrictions nothing enforces fails `barque cluster status --check`.",
+            "A CronJob that keeps failing fails `barque cluster status --check --applications`.",
+        ],
     },
 ];
 
