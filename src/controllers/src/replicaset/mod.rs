@@ -313,6 +313,8 @@ impl Pass<'_> {
     fn delete(&self, reconcile: &mut Reconcile, active: &[Typed<Outline>], count: usize, status: &ReplicaSetStatus) {
         let related = self.related_pods();
         let min_ready_seconds = self.set.value.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0);
+        // A move's unproven Pod goes first, although it is alone on its node. The next pass ranks the others.
+        let (active, count) = surge(active).map_or((active, count), |at| (&active[at..=at], 1));
         let victims = rank::victims(active, &related, count, min_ready_seconds, self.context.now);
         let writes = victims.into_iter().map(|pod| {
             let message = format!("Deleted pod: {}", pod.record.key().object.name);

@@ -61,11 +61,15 @@ fn the_surge_pod_of_a_move_is_neither_counted_nor_deleted_until_the_set_shrinks(
     let old = cluster.objects("pods").remove(0);
     let metadata = json!({"name": "new", "namespace": "default", "labels": {"app": "web", REPLACES: old.uid()}});
     cluster.create("pods", json!({"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "v1"}]}}));
+    // By its rank, it would go last.
+    let cost = json!({"controller.kubernetes.io/pod-deletion-cost": "1"});
+    cluster.patch("pods", "default", "new", json!({"metadata": {"annotations": cost}}));
     cluster.settle_with_pods();
     assert_eq!((cluster.objects("pods").len(), set(&cluster).integer(&["status", "replicas"])), (3, Some(2)));
     cluster.patch(REPLICA_SETS, "default", "web", json!({"spec": {"replicas": 1}}));
     cluster.settle_with_pods();
     assert_eq!(cluster.objects("pods").len(), 1);
+    assert_ne!(cluster.objects("pods")[0].name(), "new");
 }
 
 #[test]

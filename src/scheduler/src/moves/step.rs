@@ -88,7 +88,7 @@ pub fn next(workload: &Workload<'_>, new: &Replica<'_>, is_target_healthy: bool,
     match workload.surplus() {
         ..=0 => return Step::Keep,
         1 => {}
-        // The ReplicaSet is about to choose among all its Pods.
+        // The ReplicaSet is shrinking, and deletes the new Pod first.
         _ => return Step::Wait,
     }
     if let Err(obstacle) = workload.check(old) {
