@@ -24,7 +24,7 @@ use serde_json::Value;
 use super::ClusterPaths;
 use super::survive_ceph::CephCheck;
 use super::survive_failover::{check_placement, note_frozen_writers, stateful_pods};
-use super::survive_forecast::{Stranded, forecast};
+use super::survive_forecast::{Stranded, forecast, without_moves};
 use super::survive_images::{ImageNotes, check_stateful_pods};
 use super::survive_resources::{Loss, VirtualIps};
 
@@ -97,7 +97,7 @@ pub(crate) fn report(
     virtual_ips: &VirtualIps,
     images: &Inventory,
 ) -> SurvivalReport {
-    let members = &survey.fit_members();
+    let (snapshot, members) = (&without_moves(snapshot), &survey.fit_members());
     let (nodes, pods) = (nodes(snapshot), pods(snapshot));
     let mut zones: BTreeSet<&str> = members.iter().map(|m| m.member.zone.as_str()).collect();
     zones.extend(nodes.iter().filter_map(NodeInfo::zone));

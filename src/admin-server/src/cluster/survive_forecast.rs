@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use barque_api::pod_move::REPLACES;
 use barque_controllers::{NodeLoss, Unreplaced};
+use barque_runtime::Outline;
 use barque_scheduler::profile::Profiles;
 use barque_scheduler::{ClusterState, Failure, dry_run};
-use barque_store::{ObjectName, Snapshot};
+use barque_store::{ObjectName, Op, Snapshot};
 
 /// Each Pod of an ordered StatefulSet takes a pass, and a preemption two. What is left then counts as not replaced.
 const MAX_PASSES: usize = 1_000;
@@ -37,6 +39,20 @@ pub(super) struct Forecast {
     pub stopped: BTreeMap<ObjectName, Result<Arc<str>, Stranded>>,
     /// The Pods that are pending today and would get a node, such as standbys.
     pub started: BTreeMap<ObjectName, Arc<str>>,
+}
+
+/// Leaves out the extra Pod of each move under way. It is no replica yet, and nothing would replace it.
+pub(super) fn without_moves(snapshot: &Snapshot) -> Snapshot {
+    let mut rest = snapshot.clone();
+    for record in snapshot.list("pods", None) {
+        if let Some(pod) = Outline::of(record)
+            && let Some(old) = pod.metadata.labels.as_ref().and_then(|labels| labels.get(REPLACES))
+            && snapshot.list("pods", Some(&*record.key().object.namespace)).any(|it| it.uid() == old)
+        {
+            rest.stage(&Op::Delete(record.key().clone()));
+        }
+    }
+    rest
 }
 
 fn node_of(state: &ClusterState, pod: &ObjectName) -> Option<Arc<str>> {

@@ -241,3 +241,14 @@ async fn the_configured_profiles_decide() {
     );
     assert_eq!(fates(zone(&configured, "a")), [("StatefulSet/db".to_owned(), Fate::Interrupted)]);
 }
+
+#[tokio::test]
+async fn the_extra_pod_of_a_move_is_no_replica() {
+    let web = |name: &str, node: &str| pod(name, node, Some(("ReplicaSet", "web")), json!({}));
+    let mut extra = web("new", "b1");
+    extra.1["metadata"]["labels"] = json!({barque_api::pod_move::REPLACES: "old"});
+    let snapshot = snapshot(vec![node("a1", "a", "8"), node("b1", "b", "8"), web("old", "a1"), extra]).await;
+    let report = report(&snapshot, &three_zones(), None);
+    let row = &zone(&report, "a").workloads[0];
+    assert_eq!((row.kept, row.replaced), (0, 1));
+}
