@@ -90,7 +90,9 @@ pub fn skipped(obstacle: Obstacle) -> String {
     let remedy = match obstacle {
         Obstacle::LocalData => "use --evict --lose-local-data",
         Obstacle::OptedOut | Obstacle::InvalidAnnotation => "set the annotation barque.dev/rebalance to \"true\"",
-        Obstacle::NodeOptedOut => "remove its annotation scale-down-disabled or do-not-disrupt",
+        Obstacle::NodeOptedOut => {
+            "remove its annotation cluster-autoscaler.kubernetes.io/scale-down-disabled or karpenter.sh/do-not-disrupt"
+        }
         Obstacle::FailedMove => "fix the cause, then remove the ReplicaSet's annotation barque.dev/failed-move",
         Obstacle::Pinned => "remove that field",
         Obstacle::Changing | Obstacle::NotReady => "try again later, or use --evict",
