@@ -35,21 +35,42 @@ pub fn notice(start: Option<Timestamp>, end: Timestamp, now: Timestamp) -> Optio
     }
 }
 
-fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<String> {
+/// A certificate that expires soon, or is not valid now.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Overdue {
+    /// What the user is told.
+    pub line: String,
+    /// The certificate's name, which stays the same while it runs out.
+    pub subject: String,
+    /// False if it has expired, or is from the future.
+    pub is_valid: bool,
+}
+
+fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<Overdue> {
     let time = |field: &str| certificate.text(field).parse::<Timestamp>().ok();
-    let when = notice(time("notBefore"), time("notAfter")?, now)?;
-    let (subject, path) = (certificate.text("subject"), certificate.text("path"));
-    let what = match certificate.text("role") {
-        "authority" => return Some(format!("the CA {subject} {when}: run `barque cluster rotate-ca`")),
-        "front-proxy-authority" => return Some(format!("the CA of the front proxy {when}: replace it")),
-        "agent" | "witness" => format!("the certificate of {subject}"),
-        _ => format!("{path} on {master}"),
+    let (start, end) = (time("notBefore"), time("notAfter")?);
+    let when = notice(start, end, now)?;
+    let (name, path) = (certificate.text("subject"), certificate.text("path"));
+    let not_renewed = "it was not renewed; see docs/operate/certificates.md";
+    let (subject, remedy) = match certificate.text("role") {
+        "authority" => (format!("the CA {name}"), "run `barque cluster rotate-ca`"),
+        "front-proxy-authority" => ("the CA of the front proxy".to_owned(), "replace it"),
+        "agent" | "witness" => (format!("the certificate of {name}"), not_renewed),
+        _ => (format!("{path} on {master}"), not_renewed),
     };
-    Some(format!("{what} {when}: it was not renewed; see docs/operate/certificates.md"))
+    let is_early = start.is_some_and(|start| barque_model::clock::is_future(now, start));
+    let is_valid = !is_early && end.as_second() >= now.as_second();
+    Some(Overdue { line: format!("{subject} {when}: {remedy}"), subject, is_valid })
 }
 
 /// A line for each certificate that expires soon, from the masters' responses to `/certificates`.
 pub fn overdue(reports: &[Value], now: Timestamp) -> Vec<String> {
+    overdue_certificates(reports, now).into_iter().map(|it| it.line).collect()
+}
+
+/// The certificates of [`overdue`]. If there are many, the last entry stands for the others.
+pub fn overdue_certificates(reports: &[Value], now: Timestamp) -> Vec<Overdue> {
     let mut found = BTreeSet::new();
     for report in reports {
         found.extend(report.list("certificates").iter().filter_map(|it| line(report.text("answeredBy"), it, now)));
@@ -65,7 +86,11 @@ pub fn overdue(reports: &[Value], now: Timestamp) -> Vec<String> {
     }
     found.extend(latest.into_values().filter(|it| age(it) <= MAX_AGE_SECONDS).filter_map(|it| line("", it, now)));
     let more = found.len().saturating_sub(MAX_LINES);
-    let more = (more > 0).then(|| format!("{more} more certificates expire soon: see `barque cluster certs`"));
+    let more = (more > 0).then(|| Overdue {
+        line: format!("{more} more certificates expire soon: see `barque cluster certs`"),
+        subject: "others".to_owned(),
+        is_valid: true,
+    });
     found.into_iter().take(MAX_LINES).chain(more).collect()
 }
 

@@ -81,7 +81,7 @@ impl From<Lack> for Rejection {
 impl Rejection {
     /// Whether it stands for a [`Lack`].
     pub(crate) fn is_about_reach(&self) -> bool {
-        matches!(self, Self::Feature(text) if text.starts_with("node(s) "))
+        Lack::all().any(|lack| Self::from(lack) == *self)
     }
 }
 

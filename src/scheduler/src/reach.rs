@@ -69,6 +69,12 @@ pub(crate) enum Lack {
     OwnDisk,
 }
 
+impl Lack {
+    pub fn all() -> impl Iterator<Item = Self> {
+        Client::all().map(Self::Client).chain([Self::Driver, Self::Agreement, Self::Share, Self::OwnDisk])
+    }
+}
+
 /// What a node must have for one Pod, as the cluster is now.
 #[derive(Debug, Default)]
 pub(crate) struct Required {

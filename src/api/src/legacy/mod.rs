@@ -10,7 +10,7 @@
 //! | a peer's refusal of a removed master; the marker file of quarantined data | `raft`: `REMOVED`, `QUARANTINED` |
 //! | a `DiskFull` that the quota causes | `store`: `StoreError::quota_refusal` |
 //! | an exit or a verdict, in checkpoints and Pod statuses | `agent`: `Exit::is_lost`, `Verdict::is_disruption` |
-//! | conditions with a virtual IP's holder, keys or subnets | `network`: `balancer`, `records`, `vip::subnets` |
+//! | conditions with a virtual IP's holder, withdrawn addresses, keys or subnets | `network`: `balancer`, `records`, `vip::subnets` |
 //! | the `Ready` condition of a node that missed a restore | `controllers`: `node::restored` |
 //! | the note among a survival report's warnings | `admin`: `NEEDS_REGISTRY` |
 //! | field errors that an existing object may keep | `api`: `validation::ambiguous` |
@@ -51,6 +51,11 @@ pub fn has_restored_file(warning: &str) -> bool {
 /// The subject of a controller's line that was reported or stored without one.
 pub fn controller_subject(line: &str) -> String {
     line.split(' ').take(4).collect::<Vec<_>>().join(" ")
+}
+
+/// Whether a timeline entry that a leader of 0.4.0 recorded without a finding's key tells of this problem.
+pub fn is_entry_about(text: &str, problem: &str) -> bool {
+    text.starts_with(problem)
 }
 
 /// The cause of a restore's error that was reported or stored without one.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use barque_admin::expiry;
+use barque_admin::expiry::{self, Overdue};
 use barque_admin::findings::{Area, Finding, Severity};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
@@ -23,14 +23,12 @@ pub fn disagreement(reports: &[Value]) -> Option<Finding> {
 
 /// The certificates that expire soon, or are not valid now.
 pub fn expiring(reports: &[Value], now: Timestamp) -> Vec<Finding> {
-    let verbs = [(" expires ", Severity::Warning), (" expired ", Severity::Critical), (" is not ", Severity::Critical)];
-    let finding = |line: String| {
-        let named = verbs.iter().find_map(|&(verb, severity)| Some((line.split_once(verb)?.0, severity)));
-        let (subject, severity) = named.unwrap_or(("others", Severity::Warning));
-        let finding = Finding::new(Area::Certificates, &line, "see `barque cluster certs`");
-        finding.coded("CertificateExpiring", severity).about(subject)
+    let finding = |overdue: Overdue| {
+        let severity = if overdue.is_valid { Severity::Warning } else { Severity::Critical };
+        let finding = Finding::new(Area::Certificates, overdue.line, "see `barque cluster certs`");
+        finding.coded("CertificateExpiring", severity).about(overdue.subject)
     };
-    expiry::overdue(reports, now).into_iter().map(finding).collect()
+    expiry::overdue_certificates(reports, now).into_iter().map(finding).collect()
 }
 
 /// When the first of the masters' CAs and certificates expires.
