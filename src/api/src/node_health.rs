@@ -83,6 +83,11 @@ impl FaultKind {
         }
     }
 
+    /// Whether a node with this fault is [a last resort](Verdict::is_last_resort).
+    pub fn ranks_last(self) -> bool {
+        matches!(self, Self::Unreliable | Self::DnsDown | Self::HostNetwork | Self::Foreign)
+    }
+
     /// Whether a taint keeps new Pods off a node with this fault.
     pub fn repels_pods(self) -> bool {
         matches!(
@@ -174,7 +179,7 @@ impl<'a> Verdict<'a> {
     /// Whether it gets only the Pods that fit nowhere else. A fault that does Pods no harm yet, or that may be
     /// another node's, does not count: it would put all replicas on the few nodes that do not report it.
     pub fn is_last_resort(&self) -> bool {
-        self.has(&[FaultKind::Unreliable, FaultKind::DnsDown, FaultKind::HostNetwork, FaultKind::Foreign])
+        self.faults.iter().any(|it| it.kind.ranks_last())
     }
 
     /// Whether it still forwards traffic, at least to its own Pods. That needs no container runtime, but a node

@@ -1,4 +1,4 @@
-//! The marks that a move leaves on its extra Pod and its workload. See `docs/rfd/0024-moving-pods.md`.
+//! The marks that a move leaves on its extra Pod and its workload, and those that prevent it. See `docs/rfd/0024-moving-pods.md`.
 
 use crate::k8s_openapi::api::core::v1::Pod;
 
@@ -16,6 +16,9 @@ pub const STUCK: &str = "stuck";
 pub const SERVING_SINCE: &str = "barque.dev/serving-since";
 /// The annotation of a ReplicaSet or ReplicationController whose working Pods stay, with the reason.
 pub const FAILED_MOVE: &str = "barque.dev/failed-move";
+/// The annotation of a Pod or workload: `false` keeps it in place, and `true` overrides [`keeps_pod`].
+pub const REBALANCE: &str = "barque.dev/rebalance";
+const DO_NOT_DISRUPT: &str = "karpenter.sh/do-not-disrupt";
 
 /// Whether its readiness says more than that its containers have started.
 pub fn is_probed(pod: &Pod) -> bool {
@@ -29,4 +32,21 @@ pub fn stands_by_for(pod: &Pod) -> Option<&str> {
     // A load balancer's readiness gate opens only for a listed endpoint.
     let is_gated = pod.spec.iter().any(|spec| spec.readiness_gates.as_ref().is_some_and(|all| !all.is_empty()));
     (!is_serving && !is_gated && !is_probed(pod)).then_some(old.as_str())
+}
+
+/// Whether the annotations of a Pod or workload tell the cluster autoscaler, the descheduler or Karpenter to leave it alone.
+pub fn keeps_pod<'a>(annotation: impl Fn(&str) -> Option<&'a str>) -> bool {
+    matches!(annotation("cluster-autoscaler.kubernetes.io/safe-to-evict"), Some("false" | "on-completion"))
+        // The descheduler ignores the value.
+        || annotation("descheduler.alpha.kubernetes.io/prefer-no-eviction").is_some()
+        // Karpenter also takes a duration. No move is urgent, so here that never expires.
+        || annotation(DO_NOT_DISRUPT).is_some_and(|value| value != "false")
+        || annotation("karpenter.sh/do-not-evict") == Some("true")
+}
+
+/// Whether the annotations of a node tell the cluster autoscaler or Karpenter to leave all its Pods alone.
+pub fn keeps_node(annotation: impl Fn(&str) -> String) -> bool {
+    ["cluster-autoscaler.kubernetes.io/scale-down-disabled", DO_NOT_DISRUPT]
+        .into_iter()
+        .any(|key| annotation(key) == "true")
 }

@@ -7,7 +7,6 @@
 mod manual;
 mod mover;
 mod nodes;
-mod opt_out;
 mod planner;
 mod proof;
 mod step;

@@ -8,18 +8,15 @@ use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition, Volume};
 use barque_api::k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::pod_move::FAILED_MOVE;
 pub use barque_api::pod_move::REPLACES;
+use barque_api::pod_move::{FAILED_MOVE, REBALANCE, keeps_node, keeps_pod};
 use barque_api::{Object, clock};
 use barque_runtime::{EventNote, EventType, Outline, Record, Snapshot, twins};
 use serde_json::{Value, json};
 
-use super::opt_out::{keeps_node, keeps_pod};
 use crate::budget::Budget;
 use crate::pod::{MOVE_TO, PodInfo};
 
-/// The annotation by which a workload or Pod opts out.
-const REBALANCE: &str = "barque.dev/rebalance";
 pub const BUDGETS: &str = "poddisruptionbudgets.policy";
 
 /// Why a Pod stays where it is.

@@ -5,8 +5,10 @@ use std::ops::Range;
 
 use barque_api::Object;
 use barque_api::hooks::{entries, is_hook};
-use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use barque_api::manifest::runs_first;
+use barque_api::node_health::Verdict;
+use barque_api::pod_move::{REBALANCE, keeps_node, keeps_pod};
 use barque_api::validation::Fields as _;
 use barque_api::volume_properties::{SCRATCH_REMEDY, fenced_data};
 use barque_teams::rights::{GROUP, Right, VERB};
@@ -22,6 +24,7 @@ pub type Version = (u32, u32);
 /// The table lacks what changed up to this version.
 pub const OLDEST: Version = (0, 3);
 const UP_TO_0_3: Range<Version> = (0, 0)..(0, 4);
+const UP_TO_0_4: Range<Version> = (0, 0)..(0, 5);
 const ONLY_0_4: Range<Version> = (0, 4)..(0, 5);
 
 const WORKLOADS: &[&str] = &[
@@ -34,6 +37,7 @@ const WORKLOADS: &[&str] = &[
     "replicationcontrollers",
     "statefulsets.apps",
 ];
+const OPT_OUT: &str = "an annotation of the cluster autoscaler, the descheduler or Karpenter";
 pub const VOLUMES: &str = "persistentvolumes";
 
 /// An object, and what the rules need to know of others.
@@ -156,6 +160,22 @@ pub const CHANGES: &[Change] = &[
         remedy: "upgrade every copy of the command, also in CI",
     },
     Change {
+        code: "RebalanceEvictions",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "`barque schedule rebalance` names the Pods that it would have to stop first, and leaves them.",
+        remedy: "pass `--evict`, and `--lose-local-data` for Pods with local data",
+    },
+    Change {
+        code: "BackupColumns",
+        from: UP_TO_0_3,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "`barque volume backups` has a new last column, VERIFIED.",
+        remedy: "use `-o json` in scripts",
+    },
+    Change {
         code: "ReleaseWarnings",
         from: ONLY_0_4,
         when: |flags| flags.get("releases.strict").is_none_or(|value| value != "true"),
@@ -201,6 +221,65 @@ pub const CHANGES: &[Change] = &[
         scope: Scope::Cluster,
         effect: "`barque cluster status --check` passes despite early warnings, such as a disk that is 81% full.",
         remedy: "turn on or off each option of generation 5 that `barque cluster config defaults` lists",
+    },
+    Change {
+        code: "WorkloadOptOuts",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Objects(WORKLOADS, workload_opt_out),
+        effect: "Neither the leader nor `barque schedule rebalance` moves the Pods of these workloads.",
+        remedy: "to let them move, annotate each with barque.dev/rebalance=true",
+    },
+    Change {
+        code: "NodeOptOuts",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Objects(&["nodes"], |it| {
+            keeps_node(|key| it.object.annotation(key).unwrap_or_default().to_owned()).then(|| OPT_OUT.to_owned())
+        }),
+        effect: "Neither the leader nor `barque schedule rebalance` moves Pods off these nodes.",
+        remedy: "to let them move, remove that annotation",
+    },
+    Change {
+        code: "NodesRankedLast",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Objects(&["nodes"], last_resort),
+        effect: "These nodes get only the new Pods that fit nowhere else.",
+        remedy: "remove the cause of the condition; `kubectl describe node` shows its message",
+    },
+    Change {
+        code: "SlowerMoves",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "`barque schedule rebalance` takes about 10 s for each Pod, or 70 s for one without readiness probes.",
+        remedy: "give scripts that much time, or add readiness probes",
+    },
+    Change {
+        code: "DiskEvictions",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "Under disk pressure, Pods that hold next to nothing of the disk stay until half of its reserve is gone.",
+        remedy: "to empty such a node sooner, drain it",
+    },
+    Change {
+        code: "ApiResponses",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "As in Kubernetes, responses and webhook reviews have `null` for some unset fields, \
+                 and a Pod that is deleted at once gets a deletionTimestamp first.",
+        remedy: "in scripts that only ever ran against Barque, treat `null` like a missing key",
+    },
+    Change {
+        code: "StrictCertificates",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "Masters and nodes replace their certificates, and masters their own kubeconfigs. The old ones stay valid.",
+        remedy: "for strict clients such as Python 3.13 and fabric8, get a new kubeconfig",
     },
 ];
 
@@ -253,6 +332,25 @@ fn fenced_paths(subject: &Subject<'_>) -> Option<String> {
         }
         Err(error) => Some(format!("not checked: {error}")),
     }
+}
+
+fn workload_opt_out(subject: &Subject<'_>) -> Option<String> {
+    let (object, template) = (subject.object, template(subject.object)?);
+    let of_template = |key: &str| of_pod(object, template, &["metadata", "annotations", key])?.as_str();
+    let is_decided = of_template(REBALANCE).or(object.annotation(REBALANCE)).is_some();
+    (!is_decided && (keeps_pod(of_template) || keeps_pod(|key| object.annotation(key)))).then(|| OPT_OUT.to_owned())
+}
+
+/// Names the conditions. The taint of an unreliable node had that effect before.
+fn last_resort(subject: &Subject<'_>) -> Option<String> {
+    let node: Node = match serde_json::from_value(json!(subject.object.0)) {
+        Ok(node) => node,
+        Err(error) => return Some(format!("not checked: {error}")),
+    };
+    let verdict = Verdict::of(&node);
+    let faults = verdict.faults.iter().filter(|fault| fault.kind.ranks_last());
+    let conditions: Vec<&str> = faults.filter_map(|fault| Some(fault.condition?.type_.as_str())).collect();
+    (!conditions.is_empty()).then(|| conditions.join(", "))
 }
 
 /// A rule for all API groups was meant to allow everything.

@@ -95,6 +95,30 @@ fn from_0_4_the_options_decide() {
     assert_eq!(codes(report("0.4.0", &[]), SERVICES, &of_no_release), "");
 }
 
+#[test]
+fn opt_outs_and_bad_conditions_are_named_from_both_releases() {
+    let kept = json!({"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"});
+    let deployment = |own: Value, of_pods: &Value| {
+        object("Deployment", own, json!({"template": {"metadata": {"annotations": of_pods}}}))
+    };
+    let node = |annotations: Value, deadlock: &str| {
+        let conditions = json!([{"type": "Ready", "status": "True"}, {"type": "KernelDeadlock", "status": deadlock}]);
+        json!({"kind": "Node", "metadata": {"name": "a", "annotations": annotations}, "status": {"conditions": conditions}})
+    };
+    for (storage, object, expected) in [
+        ("deployments.apps", deployment(json!({}), &kept), "WorkloadOptOuts"),
+        ("deployments.apps", deployment(kept.clone(), &json!({})), "WorkloadOptOuts"),
+        ("deployments.apps", deployment(json!({"barque.dev/rebalance": "true"}), &kept), ""),
+        ("nodes", node(json!({"karpenter.sh/do-not-disrupt": "true"}), "False"), "NodeOptOuts"),
+        ("nodes", node(json!({}), "True"), "NodesRankedLast"),
+        ("nodes", node(json!({}), "False"), ""),
+    ] {
+        for version in ["0.3.0", "0.4.0"] {
+            assert_eq!(codes(report(version, &[]), storage, &object), expected, "{version}: {object}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn what_is_unknown_is_never_unaffected() {
     let remote = mock::way_to(&mock::master(403, &json!({"message": "forbidden"})).await);
