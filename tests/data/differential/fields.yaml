@@ -137,9 +137,6 @@
 - match: '^(admissionregistration|resource)\S*: create .*/causes \| Barque: \[.*Syntax error: mismatched input .* \| Kubernetes: \[.*(extraneous input|<input>:1:0: )'
   kind: wording
   why: Upstream's parser guesses its way past a first character that is wrong, and says that an empty expression ends in column 0.
-- match: '^admissionregistration\S*: create spec\S*Policy = \S+ \| /body/details/causes \| Barque: \["[^"]*Policy: Required value'
-  kind: wording
-  why: An empty policy is said to be missing; upstream says that it is not supported.
 
 - match: '\| Barque: \[\] \| Kubernetes: null$'
   kind: promise

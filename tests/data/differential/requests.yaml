@@ -127,8 +127,8 @@
   kind: wording
   why: Barque makes the accounts of the first namespaces with them; upstream leaves that to a controller.
 - match: '^beginning: .*/leases \| .*/(metadata/annotations|spec/acquireTime) \| .* \| Kubernetes: "<absent>"$'
-  kind: wording
-  why: A master's Lease also says its name, its address, and since when it runs.
+  kind: promise
+  why: Compatibility (released JSON stays). A master's Lease also says its name, its address, and since when it runs.
 - match: '^health: .*\| /body/\[\+\](group|shutdown) ok \| Barque: true'
   kind: wording
   why: Each server has its own health checks.

@@ -66,13 +66,13 @@
   kind: wording
   why: Upstream shows the difference of its internal structs of a Pod's spec.
 - match: '^patches: strategic drawn 2 \| /(warnings|body/details/causes) \|'
-  kind: wording
+  kind: promise
   why: >
-    Where one patch deletes an element, adds one and gives an order, upstream puts the new one in the place of the deleted one, as both lists share
+    Compatibility (the same input does the same). Where one patch deletes an element, adds one and gives an order, upstream puts the new one in the place of the deleted one, as both lists share
     their memory in Go. Barque puts it before the elements that the order does not name, as in every other case.
 - match: '^patches: json .* \| /body/details/causes \| Barque: \["None: operation \d+ at .* \| Kubernetes: "<absent>"$'
-  kind: wording
-  why: Barque says which operation of a JSON patch has failed, and why. Upstream says only that one has.
+  kind: promise
+  why: Compatibility (released JSON stays). Barque says which operation of a JSON patch has failed, and why. Upstream says only that one has.
 - match: '^patches: .* \| /body/details/causes \| Barque: \["patch: Invalid value: .* \| Kubernetes: \["patch: Invalid value: '
   kind: wording
   why: Of a value of the wrong type Barque shows the patch. Upstream shows the whole patched object, or Go's form of the patch.

@@ -71,8 +71,16 @@ pub(crate) fn validate_mutating_policy(policy: &Object) -> Vec<FieldError> {
     report.errors
 }
 
+/// As [`known`], for a field that has a default. Upstream calls an empty one unsupported, not missing.
+fn defaulted(report: &mut Report, object: &Value, field: &str, set: &[&str], path: &Path) {
+    if object.given(field).is_none() {
+        report.required(&path.child(field), "");
+    }
+    known(report, object, field, set, path);
+}
+
 fn common(report: &mut Report, spec: &Value, mutating: bool, path: &Path) {
-    report.one_of(&path.child("failurePolicy"), spec.text("failurePolicy"), FAILURE_POLICIES);
+    defaulted(report, spec, "failurePolicy", FAILURE_POLICIES, path);
     if let Some(kind) = spec.given("paramKind") {
         param_kind(report, kind, &path.child("paramKind"));
     }
@@ -141,7 +149,7 @@ fn param_kind(report: &mut Report, kind: &Value, path: &Path) {
 }
 
 fn match_resources(report: &mut Report, constraints: &Value, path: &Path) {
-    report.one_of(&path.child("matchPolicy"), constraints.text("matchPolicy"), MATCH_POLICIES);
+    defaulted(report, constraints, "matchPolicy", MATCH_POLICIES, path);
     selectors(report, constraints, true, path);
     for field in ["resourceRules", "excludeResourceRules"] {
         for (at, rule) in constraints.list(field).iter().enumerate() {
