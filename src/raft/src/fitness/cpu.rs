@@ -13,6 +13,18 @@ const MAX_DELAY: Duration = Duration::from_millis(500);
 /// Recent delays that add up to this are a shortage.
 const STARVED: Duration = Duration::from_secs(3);
 
+/// What a leader knows of a voter's CPU time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CpuTime {
+    /// Versions up to 0.4.0 do not report it.
+    Unknown,
+    Enough,
+    /// The cause may be the work of leading, or a load that all masters share.
+    Short,
+    /// Short under a low limit, whoever leads. A peer reports this as `Short`.
+    Limited,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Cpu {
     pub limit_millicores: Option<u64>,
@@ -23,8 +35,17 @@ pub(crate) struct Cpu {
 impl Cpu {
     /// A low limit counts before it is felt: a follower stays below one that it would exceed as the leader.
     pub fn is_short(&self, now: Instant) -> bool {
-        self.limit_millicores.is_some_and(|limit| limit <= LOW_MILLICORES)
-            || self.delays.recent(now).map(|delay| delay.min(MAX_DELAY)).sum::<Duration>() >= STARVED
+        self.time(now) != CpuTime::Enough
+    }
+
+    pub fn time(&self, now: Instant) -> CpuTime {
+        if self.limit_millicores.is_some_and(|limit| limit <= LOW_MILLICORES) {
+            CpuTime::Limited
+        } else if self.delays.recent(now).map(|delay| delay.min(MAX_DELAY)).sum::<Duration>() >= STARVED {
+            CpuTime::Short
+        } else {
+            CpuTime::Enough
+        }
     }
 }
 
@@ -41,8 +62,8 @@ mod tests {
         for _ in 0..30 {
             cpu.delays.note(now, Duration::from_millis(90));
         }
-        assert!(cpu.is_short(now) && !cpu.is_short(later));
+        assert_eq!([cpu.time(now), cpu.time(later)], [CpuTime::Short, CpuTime::Enough]);
         cpu.limit_millicores = Some(100);
-        assert!(cpu.is_short(later));
+        assert!(cpu.is_short(later) && cpu.time(now) == CpuTime::Limited);
     }
 }

@@ -17,6 +17,7 @@ use barque_store::MasterId;
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 
+use self::cpu::CpuTime;
 use self::disks::{Disks, MAX_WRITE};
 use self::pressure::Pressure;
 use self::survey::Survey;
@@ -79,6 +80,11 @@ impl Core {
         self.cpu.lock().is_short(Instant::now())
     }
 
+    /// For any member, as it last reported.
+    pub(crate) fn cpu_time_of(&self, id: MasterId) -> CpuTime {
+        if id == self.id { self.cpu.lock().time(Instant::now()) } else { self.observed.cpu_time(id) }
+    }
+
     pub(crate) fn send_verdict(&self, headers: &mut MetadataMap) {
         Pressure { peak_sync: self.log.peak_sync(), short_of_cpu: self.is_short_of_cpu() }.write(headers);
         headers.insert(HEADER, serde_json::json!(self.unfit()).to_string().parse().expect("the names are ASCII"));
@@ -128,8 +134,7 @@ impl Core {
 
     fn survey_of(&self, descriptions: BTreeMap<MasterId, Description>) -> Survey {
         let verdicts = descriptions.keys().filter_map(|id| Some((*id, self.verdict_on(*id)?))).collect();
-        let is_short =
-            |id: &MasterId| if *id == self.id { self.is_short_of_cpu() } else { self.observed.is_short_of_cpu(*id) };
+        let is_short = |id: &MasterId| matches!(self.cpu_time_of(*id), CpuTime::Short | CpuTime::Limited);
         let short_of_cpu = descriptions.keys().copied().filter(is_short).collect();
         Survey { members: self.status().members, descriptions, verdicts, short_of_cpu }
     }

@@ -16,7 +16,7 @@ use tonic::metadata::MetadataMap;
 use tracing::error;
 
 use crate::epoch::Epoch;
-use crate::fitness::{self, disks::PeerDisk, pressure::Pressure, verdict::Unfit};
+use crate::fitness::{self, cpu::CpuTime, disks::PeerDisk, pressure::Pressure, verdict::Unfit};
 use crate::measure::{Measured, Smoothed};
 use crate::store::Core;
 use crate::store::beginning::Stage;
@@ -198,7 +198,7 @@ struct Peer {
     told: Option<(Description, Instant)>,
     round_trip: Arc<Smoothed>,
     unfit: Option<Unfit>,
-    pressure: Pressure,
+    pressure: Option<Pressure>,
     /// Its synced index while that is below the committed one, and since when it has been there.
     unsynced: Option<(u64, Instant)>,
 }
@@ -214,7 +214,7 @@ impl Observed {
         let behind = told.acknowledged.get(&peer).copied().filter(|synced| *synced < told.next_committed_index);
         entry.unsynced = behind.map(|at| entry.unsynced.filter(|old| old.0 == at).unwrap_or((at, Instant::now())));
         entry.unfit = fitness::of_peer(headers, &told, entry.unsynced.map_or(Duration::ZERO, |it| it.1.elapsed()));
-        entry.pressure = Pressure::read(headers).unwrap_or_default();
+        entry.pressure = Pressure::read(headers);
         entry.told = Some((told, Instant::now()));
     }
 
@@ -229,11 +229,15 @@ impl Observed {
         let entry = peers.get(&peer)?;
         let (told, at) = entry.told.as_ref().filter(|(_, at)| at.elapsed() < FRESH)?;
         let sync = told.sync?;
-        Some(PeerDisk { peak: entry.pressure.peak_sync.max(sync.last), synced_ago: sync.age + at.elapsed() })
+        Some(PeerDisk {
+            peak: entry.pressure.unwrap_or_default().peak_sync.max(sync.last),
+            synced_ago: sync.age + at.elapsed(),
+        })
     }
 
-    pub fn is_short_of_cpu(&self, peer: MasterId) -> bool {
-        self.0.lock().get(&peer).is_some_and(|peer| peer.pressure.short_of_cpu)
+    pub fn cpu_time(&self, peer: MasterId) -> CpuTime {
+        let pressure = self.0.lock().get(&peer).and_then(|peer| peer.pressure);
+        pressure.map_or(CpuTime::Unknown, |it| if it.short_of_cpu { CpuTime::Short } else { CpuTime::Enough })
     }
 
     fn retain(&self, members: &[MasterId]) {

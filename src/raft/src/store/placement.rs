@@ -8,6 +8,7 @@ use std::time::Duration;
 use barque_store::MasterId;
 use serde::{Deserialize, Serialize};
 
+use crate::fitness::cpu::CpuTime;
 use crate::measure::Measured;
 use crate::options::Placement;
 
@@ -29,6 +30,7 @@ pub(crate) struct Facts {
     pub reach: usize,
     /// Most nodes that respond to any master do not respond to it.
     pub isolated: bool,
+    pub cpu: CpuTime,
     /// How long its synced writes take.
     pub sync: Option<Measured>,
     /// Round trips to other voters.
@@ -61,6 +63,7 @@ pub(crate) enum Reason {
     Isolated,
     SlowDisk,
     SlowPeers,
+    CpuLimit,
     Zone,
 }
 
@@ -73,6 +76,7 @@ impl fmt::Display for Reason {
             Self::Isolated => "most nodes respond only to other masters",
             Self::SlowDisk => "its disk is slow",
             Self::SlowPeers => "its round trips to a majority are slow",
+            Self::CpuLimit => "its CPU limit is low",
             Self::Zone => "a master in a preferred zone is available",
         })
     }
@@ -126,8 +130,15 @@ pub(crate) fn better(leader: &Facts, others: &[Facts], rules: &Placement) -> Opt
     {
         return Some((id, Reason::SlowPeers));
     }
+    // Only a limit stays behind with this master. Any other shortage may follow the leadership.
+    if leader.cpu == CpuTime::Limited
+        && let Some(id) = best(&|f| healthy(f) && f.reach >= leader.reach && f.cpu == CpuTime::Enough)
+    {
+        return Some((id, Reason::CpuLimit));
+    }
     let wanted = rank(leader);
-    best(&|f| rank(f) < wanted && f.reach >= leader.reach && healthy(f)).map(|id| (id, Reason::Zone))
+    best(&|f| rank(f) < wanted && f.reach >= leader.reach && healthy(f) && f.cpu != CpuTime::Short)
+        .map(|id| (id, Reason::Zone))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ fn voter(id: u64, zone: &str) -> Facts {
         able: true,
         reach: 3,
         isolated: false,
+        cpu: CpuTime::Enough,
         sync: Some(measured(2)),
         round_trips: vec![measured(1), measured(1)],
     }
@@ -89,6 +90,22 @@ fn a_slow_disk_or_network_gives_way_only_to_a_clearly_faster_one() {
     assert_eq!(heir(&far, std::slice::from_ref(&near), &[]), Some((2, Reason::SlowPeers)));
     // One slow peer of two does not matter: the other makes the majority.
     assert_eq!(heir(&near, &[voter(3, "c")], &[]), None);
+}
+
+#[test]
+fn only_a_low_cpu_limit_moves_leadership_and_no_zone_brings_it_back() {
+    use CpuTime::{Enough, Limited, Short, Unknown};
+    for (own, other, zone, expected) in [
+        (Limited, Enough, "a", Some(Reason::CpuLimit)),
+        (Limited, Short, "a", None),
+        (Limited, Unknown, "a", None),
+        (Short, Enough, "a", None),
+        (Enough, Short, "b", None),
+        (Enough, Unknown, "b", Some(Reason::Zone)),
+    ] {
+        let (leader, others) = (Facts { cpu: own, ..voter(1, "a") }, [Facts { cpu: other, ..voter(2, "b") }]);
+        assert_eq!(heir(&leader, &others, &[zone]).map(|(_, reason)| reason), expected, "{own:?} {other:?}");
+    }
 }
 
 #[test]

@@ -238,6 +238,7 @@ impl Core {
                     && described.is_some_and(|told| !told.disk_low),
                 reach: described.map_or(0, |told| told.reaches.iter().filter(|peer| voters.contains(peer)).count()),
                 isolated: described.is_some_and(|told| told.node_links.isolated),
+                cpu: self.cpu_time_of(id),
                 sync: described.and_then(|told| told.sync),
                 round_trips: described
                     .into_iter()
