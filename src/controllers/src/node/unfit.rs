@@ -84,11 +84,9 @@ fn may_serve_unready(pod: &Pod, context: &ReconcileContext) -> bool {
 
 /// Whether a node's health, taints and labels allow the Pod's replacement. Room is the scheduler's concern.
 fn could_take(node: &Node, pod: &Pod) -> bool {
-    let verdict = Verdict::of(node);
     pod.spec.as_ref().is_some_and(|spec| labels::selects_node(spec, node))
         && node_taints(node).iter().all(|it| it.effect == "PreferNoSchedule" || patience(pod, it) != Patience::None)
-        && verdict.takes_pods()
-        && !verdict.is_last_resort()
+        && Verdict::of(node).is_healthy()
 }
 
 /// Whether a Pod is of no use where it is, and its replacement would go to another node.

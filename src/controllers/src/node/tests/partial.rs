@@ -1,6 +1,6 @@
 //! Unfit nodes, and brakes: what is predicted and reported is what happens.
 
-use barque_api::machine::UNFIT;
+use barque_api::machine::{DISK_LOW, UNFIT};
 use barque_api::node_health::UNRELIABLE;
 
 use super::*;
@@ -143,6 +143,19 @@ fn a_pod_stays_on_an_unfit_node_while_no_other_could_take_it() {
         cluster.patch("nodes", "", "n1", json!({"spec": {"unschedulable": is_cordoned}}));
         pass(&mut cluster, 20, &NAMES[..2]);
         assert_eq!(evicted(&cluster), evictions);
+    }
+}
+
+#[test]
+fn a_pod_stays_on_an_unfit_node_while_the_status_reports_the_other() {
+    let network = json!({"type": "NetworkUnavailable", "status": "False", "reason": "PeersUnreachable"});
+    for fault in [network, json!({"type": DISK_LOW, "status": "True"})] {
+        let (mut cluster, ready) = (running("ab"), json!({"type": "Ready", "status": "True"}));
+        kill(&mut cluster, "n0");
+        set_unfit(&mut cluster, "n0", "True");
+        cluster.patch_status("nodes", "", "n1", json!({"conditions": [ready, fault]}));
+        pass(&mut cluster, 20, &NAMES[..2]);
+        assert_eq!(evicted(&cluster), 0, "{fault}");
     }
 }
 
