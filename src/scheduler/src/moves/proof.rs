@@ -5,6 +5,8 @@ use std::time::Duration;
 use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::UNFIT;
+use barque_api::node_health::Verdict;
 use barque_api::pod_move::{CAUSE, SERVING_SINCE, SPREAD, is_probed};
 use barque_runtime::Snapshot;
 
@@ -51,7 +53,7 @@ pub fn has_failed(new: &Replica<'_>) -> bool {
     new.has_ended() || has_restarted(new) || (!new.is("Ready") && serving_since(new).is_some())
 }
 
-/// Whether it has failed soon after it took over, and not because its node went down.
+/// Whether it has failed soon after it took over, and not because its node went down or was unfit.
 pub fn has_failed_late(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> bool {
     if pod.replaces().is_some() || !has_failed(pod) {
         return false;
@@ -60,10 +62,9 @@ pub fn has_failed_late(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -
     let Some(node) = snapshot.find("nodes", "", pod.node()).and_then(|it| it.typed::<Node>().ok()) else {
         return false;
     };
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|it| {
-        it.type_ == "Ready" && it.status == "True" && it.last_transition_time.as_ref().is_none_or(|at| at.0 <= since)
-    })
+    let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut relevant = conditions.filter(|it| it.type_ == "Ready" || it.type_ == UNFIT);
+    Verdict::of(&node).runs_pods() && relevant.all(|it| it.last_transition_time.as_ref().is_none_or(|at| at.0 <= since))
 }
 
 /// Whether it is ready, and not just between two crashes.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::UNFIT;
 use barque_api::pod_move::{CAUSE, FAILED_MOVE};
 use barque_api::world::format_time;
 use barque_runtime::WriteKind;
@@ -263,6 +264,18 @@ fn after_one_bad_move_working_pods_stay_under_any_leader() {
         assert_eq!([scene.after(1), scene.after(86_400)], ["", ""]);
         scene.set("set", json!({"metadata": {"annotations": {FAILED_MOVE: null}}}));
         assert_eq!(scene.after(10), "create on b1");
+    }
+}
+
+#[test]
+fn a_failure_during_or_after_a_docker_outage_is_no_bad_move() {
+    for status in ["True", "False"] {
+        let mut scene = Scene::moving();
+        assert_eq!([scene.after(60), scene.after(60)], ["patch new", "delete p0, keep new"]);
+        let unfit = json!({"type": UNFIT, "status": status, "lastTransitionTime": format_time(scene.now)});
+        scene.set("b1", json!({"status": {"conditions": [{"type": "Ready", "status": "True"}, unfit]}}));
+        scene.set("new", ready("False"));
+        assert_eq!(scene.after(1), "", "{status}");
     }
 }
 
