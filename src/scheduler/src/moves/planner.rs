@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::nodes::{Nodes, STEADY, healthy_nodes};
 use super::proof;
 use super::step::{self, Step};
-use super::stuck::{Stage, is_starting, stuck};
+use super::stuck::{Stage, is_starting, stranding_nodes, stuck};
 use super::targets::{self, Spread};
 use super::workload::{Obstacle, Replica, Workload};
 use crate::profile::Profiles;
@@ -197,7 +197,7 @@ impl Planner {
         let mut workloads: Vec<_> = Workload::all(snapshot, is_due).into_values().collect();
         // Those that have waited longest come first, so that the limits starve none.
         workloads.sort_by_cached_key(|it| next(it.set.uid()));
-        let (mut state, mut searches, mut actions) = (None, 0, Vec::new());
+        let (mut state, mut stranding, mut searches, mut actions) = (None, None, 0, Vec::new());
         for workload in &workloads {
             let spread = Spread::of(&workload.pods, &self.nodes);
             let mut failing = stuck.get(workload.set.uid()).cloned().unwrap_or_default();
@@ -229,7 +229,9 @@ impl Planner {
                 }
                 searches += 1;
                 let state = state.get_or_insert_with(|| ClusterState::of(snapshot, profiles));
-                let closed: HashSet<&str> = failing.iter().map(|(pod, _)| pod.node()).collect();
+                let mut closed: HashSet<&str> = failing.iter().map(|(pod, _)| pod.node()).collect();
+                closed
+                    .extend(stranding.get_or_insert_with(|| stranding_nodes(snapshot, now)).iter().map(String::as_str));
                 let is_open = |node: &str| {
                     self.nodes.is_healthy(node) && !closed.contains(node) && !attempts.avoided.contains_key(node)
                 };

@@ -1,7 +1,7 @@
 //! Whether a Pod fails to start for a reason that may lie with its node.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
@@ -17,6 +17,8 @@ use crate::pod::PodInfo;
 const GRACE: Duration = Duration::from_secs(10);
 /// Of one Pod.
 const MAX_EVENTS: usize = 64;
+/// The label of a team's Namespace.
+const TEAM: &str = "barque.dev/team";
 
 /// The stage of its start at which a Pod is stuck. It decides which nodes the Pod may move to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +61,16 @@ pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<S
         _ => None,
     });
     failures.max_by_key(|(revision, _)| *revision).map(|(_, why)| why)
+}
+
+/// The nodes of the finding `PodsCannotStart`. A team can strand its Pods wherever it likes, so those do not count.
+pub fn stranding_nodes(snapshot: &Snapshot, now: Timestamp) -> HashSet<String> {
+    let counts = |pod: &str| {
+        let namespace = snapshot.find("namespaces", "", pod.split('/').next().unwrap_or_default());
+        namespace.is_none_or(|it| it.object().label(TEAM).is_none())
+    };
+    let all = stranded(snapshot, now).into_iter();
+    all.filter(|(_, pods)| pods.iter().any(|pod| counts(pod))).map(|(node, _)| node).collect()
 }
 
 /// The Pods that cannot start for a reason that evidently lies with their node, as `namespace/name`, by node.

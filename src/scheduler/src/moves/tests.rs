@@ -304,6 +304,18 @@ fn an_unhealthy_node_gets_no_pod_even_at_the_last_moment() {
 }
 
 #[test]
+fn no_pod_moves_to_where_others_cannot_start_unless_they_are_a_teams() {
+    let mut scene = Scene::bunched();
+    scene.objects.push(pod_json("other", json!({"nodeName": "b1"})));
+    scene.set("other", waiting("ImagePullBackOff"));
+    scene.set("a1", json!({"status": {"images": [{"names": ["i:latest"]}]}}));
+    assert_eq!(scene.after(60), "");
+    let metadata = json!({"name": "default", "labels": {"barque.dev/team": "shop"}});
+    scene.objects.push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
+    assert_eq!(scene.after(10), "create on b1");
+}
+
+#[test]
 fn a_stuck_pod_moves_despite_a_bad_move_but_stays_if_it_starts() {
     let mut scene = Scene::new(&["a1", "b1"], &["a1"]);
     scene.set("set", annotated(FAILED_MOVE, "the new Pod failed"));
