@@ -8,6 +8,9 @@ use barque_store::Record;
 
 use super::fact::{Fact, mentions};
 
+/// The extra Pod's annotation, with the reason for which the leader deletes it.
+const UNDONE: &str = "barque.dev/move-undone";
+
 fn is_extra(pod: &Record) -> bool {
     mentions(pod, REPLACES) && pod.field(&["metadata", "labels", REPLACES]).is_some()
 }
@@ -35,9 +38,12 @@ pub fn ended(old: &Record, new: &Record) -> Option<Fact> {
     (is_extra(old) && !is_extra(new)).then(|| entry(old, Info, "ended"))
 }
 
-/// For a Pod that is gone.
+/// For a Pod that is gone. It has no reason if somebody else has deleted it, or the annotation was refused.
 pub fn undone(pod: &Record) -> Option<Fact> {
-    is_extra(pod).then(|| entry(pod, Warning, "was undone"))
+    is_extra(pod).then(|| match annotation(pod, UNDONE).as_str() {
+        "" => entry(pod, Warning, "was undone"),
+        why => entry(pod, Warning, &format!("was undone: {why}")),
+    })
 }
 
 /// For a ReplicaSet or ReplicationController that has changed.

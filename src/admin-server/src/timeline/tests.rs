@@ -248,6 +248,12 @@ fn moves_and_preemptions_are_recorded() {
         .map(|what| format!("the move of a replica to n2, as Pod shop/a, {what}"));
     check(vec![extra(), object("pods", "a", json!({}))], &[&began, &ended]);
     check(vec![extra(), Op::Delete(Key::new("pods", "shop", "a"))], &[&began, &undone]);
+    let mut explained = marks.clone();
+    explained["metadata"]["annotations"]["barque.dev/move-undone"] = json!("the new Pod failed");
+    check(
+        vec![extra(), object("pods", "a", explained), Op::Delete(Key::new("pods", "shop", "a"))],
+        &[&began, &format!("{undone}: the new Pod failed")],
+    );
     let sets = [json!({}), json!({"metadata": {"annotations": {"barque.dev/failed-move": "it crashed"}}})];
     check(
         sets.map(|set| object("replicasets.apps", "web", set)).into(),

@@ -108,9 +108,12 @@ impl Planner {
                 Some(workload) => {
                     let node = step::target(new);
                     let next = step::next(workload, new, healthy.contains(node.as_str()), now);
+                    // Actions of their own, so that a refusal does not keep the failed Pod.
                     if let Step::Fail(why) = &next {
-                        // An action of its own, so that a refusal does not keep the failed Pod.
                         actions.push(Action::from(step::record_failure(workload, format!("on {node}, {why}"))));
+                    }
+                    if let Step::Undo(why) | Step::Fail(why) = &next {
+                        actions.push(Action::from(step::record_undo(new, why.clone())));
                     }
                     if let Some(action) = self.step(workload, new, next, at, now) {
                         changed.insert(workload.set.uid());

@@ -20,6 +20,8 @@ const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_READY: Duration = Duration::from_secs(3);
 /// Of a stuck Pod's replacement. That of a working Pod must not restart at all.
 const MAX_RESTARTS: i32 = 1;
+/// The surge Pod's annotation, with the reason for which it is deleted. The timeline reads it.
+const UNDONE: &str = "barque.dev/move-undone";
 
 #[derive(Debug, PartialEq)]
 pub enum Step {
@@ -48,8 +50,8 @@ pub fn delete(pod: &Replica<'_>) -> Write {
 
 /// Makes a surge Pod an ordinary one.
 pub fn keep(pod: &Replica<'_>) -> Write {
-    let metadata =
-        json!({"uid": pod.record.uid(), "labels": {REPLACES: null}, "annotations": {MOVE_TO: null, CAUSE: null}});
+    let annotations = json!({MOVE_TO: null, CAUSE: null, UNDONE: null});
+    let metadata = json!({"uid": pod.record.uid(), "labels": {REPLACES: null}, "annotations": annotations});
     write("pods", pod.record, WriteKind::Patch(json!({"metadata": metadata})))
 }
 
@@ -59,6 +61,10 @@ fn annotate(resource: &'static str, record: &Record, key: &str, value: Option<St
 
 pub fn set_serving_since(pod: &Replica<'_>, since: Option<Timestamp>) -> Write {
     annotate("pods", pod.record, SERVING_SINCE, since.map(format_time))
+}
+
+pub fn record_undo(pod: &Replica<'_>, reason: String) -> Write {
+    annotate("pods", pod.record, UNDONE, Some(reason))
 }
 
 pub fn record_failure(workload: &Workload<'_>, reason: String) -> Write {

@@ -240,7 +240,7 @@ fn only_a_probed_pod_that_is_moved_by_command_takes_less_than_a_minute() {
 
 #[test]
 fn after_one_bad_move_working_pods_stay_under_any_leader() {
-    let (undone, late) = ("patch set, delete new", "patch set, patch new");
+    let (undone, late) = ("patch set, patch new, delete new", "patch set, patch new");
     let crash = restarted(Timestamp::UNIX_EPOCH);
     for (steps, failure, seconds, expected) in [
         (0, crash.clone(), 20, undone),
@@ -283,7 +283,7 @@ fn a_failure_during_or_after_a_docker_outage_is_no_bad_move() {
 fn a_crashing_replica_stops_moves_until_it_has_recovered() {
     let mut scene = Scene::moving();
     scene.set("p3", restarted(scene.now));
-    assert_eq!(scene.after(1), "delete new");
+    assert_eq!(scene.after(1), "patch new, delete new");
     assert_eq!(scene.after(598), "");
     assert_eq!(scene.after(1), "create on b1");
 }
@@ -294,7 +294,7 @@ fn an_unhealthy_node_gets_no_pod_even_at_the_last_moment() {
     assert_eq!(scene.after(60), "patch new");
     let network = json!({"type": "NetworkUnavailable", "status": "False", "reason": "PeersUnreachable"});
     scene.set("b1", json!({"status": {"conditions": [{"type": "Ready", "status": "True"}, network]}}));
-    assert_eq!(scene.after(10), "delete new");
+    assert_eq!(scene.after(10), "patch new, delete new");
     assert_eq!(scene.after(3_600), "");
     scene.set("a1", json!({"spec": {"unschedulable": true}}));
     assert!(propose(scene.objects.clone(), Arc::default(), Limits::default()).unwrap().is_empty());
@@ -324,7 +324,7 @@ fn a_stuck_pod_moves_despite_a_bad_move_but_stays_if_it_starts() {
     scene.set("set", json!({"metadata": {"annotations": {FAILED_MOVE: null}}}));
     scene.set("p0", ready("True"));
     scene.set("new", ready("True"));
-    assert_eq!(scene.after(5), "delete new");
+    assert_eq!(scene.after(5), "patch new, delete new");
 }
 
 #[test]
@@ -333,7 +333,7 @@ fn an_unscheduled_move_is_undone_and_backs_off_and_a_needed_pod_is_kept() {
     assert_eq!(scene.after(60), "create on b1");
     scene.set("new", json!({"spec": {"nodeName": ""}}));
     assert_eq!(scene.after(10), "");
-    assert_eq!(scene.after(10), "delete new");
+    assert_eq!(scene.after(10), "patch new, delete new");
     assert_eq!(scene.after(290), "");
     assert_eq!(scene.after(10), "create on b1");
     scene.set("set", json!({"spec": {"replicas": 3}}));
@@ -342,7 +342,9 @@ fn an_unscheduled_move_is_undone_and_backs_off_and_a_needed_pod_is_kept() {
 
 #[test]
 fn a_stuck_pod_moves_only_to_where_it_may_start() {
-    for (outcome, expected) in [(ready("False"), "delete p0, keep new"), (waiting("ErrImagePull"), "delete new")] {
+    for (outcome, expected) in
+        [(ready("False"), "delete p0, keep new"), (waiting("ErrImagePull"), "patch new, delete new")]
+    {
         let mut scene = Scene::new(&["a1", "b1", "c1"], &["a1"]);
         scene.set("p0", waiting("ImagePullBackOff"));
         assert_eq!(scene.after(10), "");
@@ -365,7 +367,7 @@ fn without_evidence_a_stuck_pod_is_tried_elsewhere_once() {
     scene.set("p0", waiting("ImagePullBackOff"));
     assert_eq!(scene.after(60), "create on b1");
     scene.set("new", waiting("ErrImagePull"));
-    assert_eq!(scene.after(1), "delete new");
+    assert_eq!(scene.after(1), "patch new, delete new");
     assert_eq!(scene.after(3_600), "");
 }
 
