@@ -41,13 +41,21 @@ pub(super) struct Forecast {
     pub started: BTreeMap<ObjectName, Arc<str>>,
 }
 
-/// Leaves out the extra Pod of each move under way. It is no replica yet, and nothing would replace it.
+fn is_active(pod: &Outline) -> bool {
+    pod.metadata.deletion_timestamp.is_none() && !matches!(pod.phase.as_str(), "Succeeded" | "Failed")
+}
+
+/// Leaves out the extra Pod of each move under way. While the old Pod is active it is no replica, and nothing would
+/// replace it.
 pub(super) fn without_moves(snapshot: &Snapshot) -> Snapshot {
     let mut rest = snapshot.clone();
     for record in snapshot.list("pods", None) {
         if let Some(pod) = Outline::of(record)
             && let Some(old) = pod.metadata.labels.as_ref().and_then(|labels| labels.get(REPLACES))
-            && snapshot.list("pods", Some(&*record.key().object.namespace)).any(|it| it.uid() == old)
+            && old != record.uid()
+            && snapshot
+                .list("pods", Some(&*record.key().object.namespace))
+                .any(|it| it.uid() == old && Outline::of(it).as_deref().is_some_and(is_active))
         {
             rest.stage(&Op::Delete(record.key().clone()));
         }

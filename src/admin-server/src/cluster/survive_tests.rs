@@ -252,3 +252,18 @@ async fn the_extra_pod_of_a_move_is_no_replica() {
     let row = &zone(&report, "a").workloads[0];
     assert_eq!((row.kept, row.replaced), (0, 1));
 }
+
+#[tokio::test]
+async fn the_extra_pod_of_a_move_is_a_replica_once_the_old_one_ends() {
+    let web = |name: &str, node: &str| pod(name, node, Some(("ReplicaSet", "web")), json!({}));
+    for (part, field, value) in
+        [("metadata", "deletionTimestamp", "2026-01-01T00:00:00Z"), ("status", "phase", "Failed")]
+    {
+        let (mut old, mut extra) = (web("old", "a1"), web("new", "b1"));
+        old.1[part][field] = json!(value);
+        extra.1["metadata"]["labels"] = json!({barque_api::pod_move::REPLACES: "old"});
+        let snapshot = snapshot(vec![node("a1", "a", "8"), node("b1", "b", "8"), old, extra]).await;
+        let report = report(&snapshot, &three_zones(), None);
+        assert_eq!(zone(&report, "b").workloads[0].lost, 1, "{field}");
+    }
+}
