@@ -131,6 +131,7 @@ fn resource_of(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "Pod" => "pods",
         "Node" => "nodes",
+        "Namespace" => "namespaces",
         "Event" => "events",
         "Deployment" => "deployments.apps",
         "ReplicaSet" => "replicasets.apps",
