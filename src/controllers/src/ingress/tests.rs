@@ -269,3 +269,55 @@ fn another_ingress_of_the_host_cannot_lift_a_restriction() {
         assert_eq!(protection(&cluster), together);
     }
 }
+
+/// The priorities in the guards that are IngressRoutes.
+fn route_guards(cluster: &Cluster) -> Vec<i64> {
+    let guards = cluster.objects(INGRESS_ROUTES).into_iter().filter(traefik::is_guard);
+    let rules = guards.flat_map(|it| it.get(&["spec", "routes"]).unwrap().as_array().unwrap().clone());
+    rules.map(|it| it["priority"].as_i64().unwrap()).collect()
+}
+
+#[test]
+fn an_ingress_cannot_lift_the_restriction_of_an_ingress_route() {
+    let admin = |priority: i64| {
+        let rule = "Host(`a.test`) && PathPrefix(`/api/admin`)";
+        json!({"match": rule, "priority": priority, "middlewares": [{"name": "retry@file"}]})
+    };
+    let open = json!({"match": "Host(`a.test`) && Path(`/api/x`)"});
+    let sibling = json!({"match": "Host(`a.test`)", "priority": 100});
+    for (rules, annotations, gap, guards) in [
+        (json!([admin(0)]), json!({}), "Outranked", vec![56]),
+        (json!([admin(0)]), json!({USES: "retry@file"}), "54", vec![41]),
+        (json!([admin(70), open]), json!({}), "", vec![69, 31]),
+        (json!([admin(70), sibling]), json!({}), "Outranked", vec![101, 101]),
+    ] {
+        let mut cluster = with_definitions(true, 10);
+        put(&mut cluster, INGRESSES, "api", ingress("/api", "Prefix", annotations));
+        put(&mut cluster, INGRESS_ROUTES, "admin", json!({"spec": {"routes": rules}}));
+        assert_eq!((protection(&cluster).as_str(), route_guards(&cluster)), (gap, guards), "{rules}");
+    }
+}
+
+#[test]
+fn no_wider_route_can_lift_the_restriction_of_an_ingress() {
+    let route = |rule: &str| json!({"spec": {"routes": [{"match": rule, "priority": 100}]}});
+    let on_host = |host: Value| {
+        let mut all = ingress("/", "Prefix", json!({"traefik.ingress.kubernetes.io/router.priority": "100"}));
+        all["spec"]["rules"][0]["host"] = host;
+        all
+    };
+    for (definitions, storage, rival, expected) in [
+        (10, INGRESS_ROUTES, route("Host(`a.test`)"), "Outranked 101"),
+        (10, INGRESS_ROUTES, route("PathPrefix(`/admin`)"), "Outranked 101"),
+        (10, INGRESS_ROUTES, route("Host(`a.test`) && !PathPrefix(`/admin`)"), "58"),
+        (9, INGRESS_ROUTES, route("Host(`a.test`)"), "58"),
+        (10, INGRESSES, on_host(json!("*.test")), "Outranked 101"),
+        (10, INGRESSES, on_host(Value::Null), "Outranked 101"),
+        (10, INGRESSES, on_host(json!("b.test")), "58"),
+    ] {
+        let mut cluster = with_definitions(true, definitions);
+        put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "retry@file"})));
+        put(&mut cluster, storage, "rival", rival.clone());
+        assert_eq!(protection(&cluster), expected, "{rival}");
+    }
+}

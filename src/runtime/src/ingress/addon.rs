@@ -1,12 +1,13 @@
 //! Whether the add-on enforces what a route asks for.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use barque_api::Object;
 use barque_api::traefik::{self, INGRESS_ROUTES, NAMESPACE, values};
 use barque_api::validation::Fields as _;
 use barque_store::Snapshot;
+use serde_json::Value;
 
 use super::gap::Gap;
 use super::provider::Provider;
@@ -29,6 +30,11 @@ pub struct Addon<'a> {
 fn class(route: &Object) -> &str {
     let named = route.at("spec").at("ingressClassName").as_str();
     named.or(route.annotation("kubernetes.io/ingress.class")).filter(|it| !it.is_empty()).unwrap_or(NAME)
+}
+
+/// The references of an item of an IngressRoute's `routes`, and of its backends.
+fn references(entry: &Value) -> impl Iterator<Item = &Value> {
+    entry.list("services").iter().chain([entry]).flat_map(|it| it.list("middlewares"))
 }
 
 impl<'a> Addon<'a> {
@@ -99,11 +105,8 @@ impl<'a> Addon<'a> {
     fn middlewares(&self, route: &Object) -> Result<Vec<String>, Gap> {
         let (spec, namespace) = (route.at("spec"), route.namespace());
         if !route::is_ingress(route) {
-            let users = spec.list("routes").iter().flat_map(|it| it.list("services").iter().chain([it]));
-            return users
-                .flat_map(|it| it.list("middlewares"))
-                .map(|it| self.provider.resolve(namespace, it))
-                .collect();
+            let all = spec.list("routes").iter().flat_map(references);
+            return all.map(|it| self.provider.resolve(namespace, it)).collect();
         }
         let paths = spec.list("rules").iter().flat_map(|rule| rule.at("http").list("paths"));
         let backends = paths.map(|path| path.at("backend")).chain(spec.given("defaultBackend"));
@@ -134,9 +137,8 @@ impl<'a> Addon<'a> {
                 return Err(Gap::TlsConflict);
             }
         }
-        let rivals = self.rivals(route);
-        let outranked = self.paths(route).into_iter().find(|path| rivals.iter().any(|it| it.outranks(path)));
-        outranked.map_or(Ok(()), |path| Err(Gap::Outranked(path.entry.text("path").to_owned())))
+        let outranked = self.ranked_paths(route).into_iter().find(|(_, rival)| rival.is_some());
+        outranked.map_or(Ok(()), |(path, _)| Err(Gap::Outranked(format!("{}{}", path.scope.host, path.scope.path))))
     }
 
     /// Those of a route's entry points that exist.
@@ -146,22 +148,20 @@ impl<'a> Addon<'a> {
         named
     }
 
-    pub(super) fn paths<'r>(&self, route: &'r Object) -> Vec<Path<'r>> {
-        route::paths(route, self.provider.has_flag("--providers.kubernetesingress.strictprefixmatching"))
-    }
-
-    /// The other routes that share a host and a listener with this one.
-    fn neighbours(&self, route: &Object) -> Vec<&'a Object> {
+    /// The other routes that have one of these hosts, and share a listener with this one.
+    fn neighbours(&self, route: &Object, hosts: &BTreeSet<String>) -> Vec<&'a Object> {
         let by_host = self.by_host.get_or_init(|| {
             let mut by_host = BTreeMap::<String, Vec<&'a Object>>::new();
-            for other in self.routes().into_iter().filter(|it| self.is_ours(it)) {
+            let serves_all = self.provider.check_definitions().is_ok();
+            let ours = self.routes().into_iter().filter(|it| self.is_ours(it));
+            for other in ours.filter(|it| serves_all || route::is_ingress(it)) {
                 for host in route::hosts(other) {
                     by_host.entry(host).or_default().push(other);
                 }
             }
             by_host
         });
-        let all = route::hosts(route).into_iter().filter_map(|host| by_host.get(&host)).flatten();
+        let all = hosts.iter().filter_map(|host| by_host.get(host)).flatten();
         let by_uid: BTreeMap<&str, &'a Object> = all.map(|it| (it.uid(), *it)).collect();
         by_uid.into_values().filter(|it| it.uid() != route.uid() && route::share_a_listener(it, route)).collect()
     }
@@ -171,13 +171,47 @@ impl<'a> Addon<'a> {
         let (own, hosts) = (route::tls_options(route), route::hosts(route));
         hosts.is_empty()
             || hosts.contains("*")
-            || self.neighbours(route).into_iter().any(|it| route::tls_options(it) != own)
+            || self.neighbours(route, &hosts).into_iter().any(|it| route::tls_options(it) != own)
     }
 
-    /// The paths of the neighbours that restrict access differently.
-    pub(super) fn rivals(&self, route: &Object) -> Vec<Path<'a>> {
-        let restrictions = |it: &Object| (self.middlewares(it), route::tls_options(it), route::ignored_annotation(it));
-        let own = restrictions(route);
-        self.neighbours(route).into_iter().filter(|it| restrictions(it) != own).flat_map(|it| self.paths(it)).collect()
+    /// A route's paths, in groups with their restrictions. Each rule of an IngressRoute has its own.
+    fn restricted_paths<'r>(&self, route: &'r Object) -> Vec<(BTreeSet<String>, Vec<Path<'r>>)> {
+        let paths = route::paths(route, self.provider.has_flag("--providers.kubernetesingress.strictprefixmatching"));
+        let ignored = route::ignored_annotation(route).map(|it| it.to_string());
+        let mut shared: BTreeSet<String> = route::tls_options(route).into_iter().chain(ignored).collect();
+        if route::is_ingress(route) {
+            shared.extend(self.middlewares(route).into_iter().flatten());
+            return vec![(shared, paths)];
+        }
+        let mut groups = Vec::new();
+        for path in paths {
+            let mut own = shared.clone();
+            own.extend(references(path.entry).map(|it| route::qualified(route.namespace(), it)));
+            groups.push((own, vec![path]));
+        }
+        groups
+    }
+
+    /// A route's paths, each with the highest priority of those that outrank it and lack one of its restrictions.
+    pub(super) fn ranked_paths<'r>(&self, route: &'r Object) -> Vec<(Path<'r>, Option<i64>)> {
+        let mut hosts = route::hosts(route);
+        let wildcards: Vec<String> =
+            hosts.iter().filter_map(|it| it.split_once('.')).map(|(_, parent)| format!("*.{parent}")).collect();
+        hosts.extend(wildcards);
+        hosts.insert("*".to_owned());
+        // The rules of one IngressRoute compete with each other too.
+        let mut others = self.restricted_paths(route);
+        for neighbour in self.neighbours(route, &hosts) {
+            others.extend(self.restricted_paths(neighbour));
+        }
+        let mut ranked = Vec::new();
+        for (own, paths) in self.restricted_paths(route) {
+            for path in paths {
+                let rivals = others.iter().filter(|(theirs, _)| !own.is_subset(theirs)).flat_map(|(_, all)| all);
+                let highest = rivals.filter(|it| it.outranks(&path)).map(|it| it.priority).max();
+                ranked.push((path, highest));
+            }
+        }
+        ranked
     }
 }

@@ -27,8 +27,6 @@ pub enum Gap {
     Invalid { reference: String, field: String },
     #[error("TLS options apply only if each rule has a host, and all routes of that host name the same")]
     TlsConflict,
-    #[error(
-        "a shorter path of another Ingress gets the requests for {0}; use pathType Prefix or raise router.priority"
-    )]
+    #[error("a less restricted route gets the requests for {0}; raise router.priority, or an IngressRoute's priority")]
     Outranked(String),
 }

@@ -61,10 +61,9 @@ impl Addon<'_> {
             let http = json!({"paths": [path]});
             if host.is_empty() { json!({"http": http}) } else { json!({"host": host, "http": http}) }
         };
-        let (rivals, mut groups) = (self.rivals(ingress), BTreeMap::<i64, Vec<Value>>::new());
-        for path in self.paths(ingress) {
-            let priority = rivals.iter().filter(|it| it.outranks(&path)).map(|it| it.priority).max();
-            groups.entry(priority.unwrap_or(path.priority)).or_default().push(rule(path.host, path.entry.clone()));
+        let mut groups = BTreeMap::<i64, Vec<Value>>::new();
+        for (path, rival) in self.ranked_paths(ingress) {
+            groups.entry(rival.unwrap_or(path.priority)).or_default().push(rule(path.scope.host, path.entry.clone()));
         }
         // Traefik uses a default backend only in an Ingress without rules.
         if ingress.at("spec").list("rules").is_empty() {
@@ -118,9 +117,11 @@ impl Addon<'_> {
     }
 
     fn of_ingress_route(&self, route: &Object, refuses: bool) -> Value {
+        let paths = self.ranked_paths(route);
         let rule = |own: &Value| {
             let text = own.text("match");
-            let priority = own.int("priority").filter(|it| *it != 0).unwrap_or(text.len() as i64);
+            let rivals = paths.iter().filter(|(path, _)| std::ptr::eq(path.entry, own)).filter_map(|(_, rival)| *rival);
+            let priority = rivals.max().unwrap_or_else(|| route::priority(own));
             let (priority, services) = (beside(priority, refuses), json!([{"name": GUARD.1, "port": 80}]));
             let mut rule = json!({"kind": "Rule", "match": text, "priority": priority, "services": services});
             if let Some(syntax) = own.given("syntax") {

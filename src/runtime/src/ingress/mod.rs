@@ -11,6 +11,7 @@ mod gap;
 mod guard;
 mod provider;
 mod route;
+mod rule;
 
 pub use self::addon::{Addon, ROUTES, STRICT_MARKER};
 pub use self::gap::Gap;

@@ -8,32 +8,52 @@ use barque_api::validation::Fields as _;
 use serde_json::Value;
 
 use super::gap::Gap;
+use super::rule::{self, Matcher, Scope};
 
 /// Those of ingress-nginx and of Traefik 1.
 const IGNORED_DOMAINS: [&str; 3] =
     ["nginx.ingress.kubernetes.io", "ingress.kubernetes.io", "traefik.ingress.kubernetes.io"];
+/// Further paths of an IngressRoute are not compared with other routes.
+const MAX_PATHS: usize = 1024;
 
-/// One path of an Ingress.
+/// One path of an Ingress, or one alternative of a rule of an IngressRoute.
 pub(super) struct Path<'a> {
-    pub host: &'a str,
+    pub scope: Scope<'a>,
+    /// The item of `http.paths` or of `routes`.
     pub entry: &'a Value,
-    pub is_prefix: bool,
     pub priority: i64,
 }
 
 impl Path<'_> {
-    /// Whether this path is shorter, and Traefik may still prefer it.
+    /// Whether this path selects the other's requests too, and Traefik may prefer it.
     pub fn outranks(&self, other: &Self) -> bool {
-        let [own, longer] = [self, other].map(|it| it.entry.text("path").trim_end_matches('/'));
-        self.is_prefix
-            && self.host == other.host
-            && self.priority >= other.priority
-            && longer.strip_prefix(own).is_some_and(|rest| rest.starts_with('/'))
+        // Twins are common: one of them only redirects to HTTPS.
+        let is_twin = self.priority == other.priority && self.scope == other.scope;
+        self.priority >= other.priority && !is_twin && self.scope.covers(&other.scope)
     }
 }
 
+/// Of an item of an IngressRoute's `routes`. The default is the length of the rule.
+pub(super) fn priority(entry: &Value) -> i64 {
+    entry.int("priority").filter(|it| *it != 0).unwrap_or(entry.text("match").len() as i64)
+}
+
+pub(super) fn paths(route: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
+    if is_ingress(route) {
+        return ingress_paths(route, strict_prefixes);
+    }
+    // A child competes only for the requests that its parent got.
+    if !route.at("spec").list("parentRefs").is_empty() {
+        return Vec::new();
+    }
+    let all = route.at("spec").list("routes").iter().flat_map(|entry| {
+        rule::scopes(entry.text("match")).into_iter().map(move |scope| Path { scope, entry, priority: priority(entry) })
+    });
+    all.take(MAX_PATHS).collect()
+}
+
 /// A router's default priority is the length of its rule, which Traefik's Ingress provider builds in this way.
-pub(super) fn paths(ingress: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
+fn ingress_paths(ingress: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
     let chosen = values(ingress, "router.priority").pop().and_then(|it| it.parse::<i64>().ok()).filter(|it| *it != 0);
     let own_matcher = values(ingress, "router.pathmatcher").pop().unwrap_or("PathPrefix");
     let is_v2 = values(ingress, "router.rulesyntax") == ["v2"];
@@ -46,14 +66,21 @@ pub(super) fn paths(ingress: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
                 "Prefix" => "PathPrefix",
                 _ => own_matcher,
             };
-            let (path, is_prefix) = (entry.text("path"), matcher == "PathPrefix");
+            let path = entry.text("path");
+            let scope = if path.is_empty() {
+                Scope::ALL
+            } else if matcher == "PathPrefix" && strict_prefixes && path != "/" {
+                Scope { path: path.strip_suffix('/').unwrap_or(path), matcher: Matcher::Segments, ..Scope::ALL }
+            } else {
+                Scope::of(matcher, path)
+            };
             let of_host = (!host.is_empty()).then(|| match host.strip_prefix('*') {
                 Some(rest) if is_v2 => format!("HostRegexp(`{{subdomain:[a-zA-Z0-9-]+}}{rest}`)"),
                 _ => format!("Host({host:?})"),
             });
             let of_path = (!path.is_empty()).then(|| {
-                if is_prefix && strict_prefixes && path != "/" {
-                    let path = path.strip_suffix('/').unwrap_or(path);
+                if scope.matcher == Matcher::Segments {
+                    let path = scope.path;
                     let below = format!("{path}/");
                     format!("(Path({path:?}) || PathPrefix({below:?}))")
                 } else {
@@ -61,7 +88,7 @@ pub(super) fn paths(ingress: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
                 }
             });
             let length = of_host.into_iter().chain(of_path).collect::<Vec<_>>().join(" && ").len();
-            paths.push(Path { host, entry, is_prefix, priority: chosen.unwrap_or(length as i64) });
+            paths.push(Path { scope: Scope { host, ..scope }, entry, priority: chosen.unwrap_or(length as i64) });
         }
     }
     paths
