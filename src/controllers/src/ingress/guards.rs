@@ -63,7 +63,7 @@ impl Controller for Guards {
         let is_relevant = match &*key.resource {
             DEPLOYMENTS => &*key.object.name == NAME,
             SECRETS => is_beside(MIDDLEWARES) || is_beside(TLS_OPTIONS),
-            SERVICES => ROUTES.into_iter().any(is_beside),
+            SERVICES => &*key.object.name == NAME || ROUTES.into_iter().any(is_beside),
             _ => true,
         };
         if is_relevant { self.always() } else { Vec::new() }

@@ -321,3 +321,17 @@ fn no_wider_route_can_lift_the_restriction_of_an_ingress() {
         assert_eq!(protection(&cluster), expected, "{rival}");
     }
 }
+
+#[test]
+fn an_ingress_that_loses_its_class_stays_guarded_until_another_controller_serves_it() {
+    let status = |addresses: &[&str]| json!({"loadBalancer": {"ingress": addresses.iter().map(|ip| json!({"ip": ip})).collect::<Vec<_>>()}});
+    let mut cluster = with_definitions(true, 0);
+    cluster.patch_status(SERVICES, NAMESPACE, NAME, status(&["10.0.0.1", "10.0.0.2"]));
+    put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "retry@file"})));
+    cluster.patch(INGRESSES, "shop", "admin", json!({"spec": {"ingressClassName": "typo"}}));
+    for (address, expected) in [("10.0.0.1", "NoClass 60"), ("10.0.9.9", "")] {
+        cluster.patch_status(INGRESSES, "shop", "admin", status(&[address]));
+        cluster.settle();
+        assert_eq!(protection(&cluster), expected, "{address}");
+    }
+}

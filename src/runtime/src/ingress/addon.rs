@@ -32,6 +32,12 @@ fn class(route: &Object) -> &str {
     named.or(route.annotation("kubernetes.io/ingress.class")).filter(|it| !it.is_empty()).unwrap_or(NAME)
 }
 
+/// Those in the status of an Ingress or a Service.
+fn addresses(object: &Object) -> BTreeSet<(&str, &str)> {
+    let all = object.at("status").at("loadBalancer").list("ingress");
+    all.iter().map(|it| (it.text("ip"), it.text("hostname"))).collect()
+}
+
 /// The references of an item of an IngressRoute's `routes`, and of its backends.
 fn references(entry: &Value) -> impl Iterator<Item = &Value> {
     entry.list("services").iter().chain([entry]).flat_map(|it| it.list("middlewares"))
@@ -88,12 +94,19 @@ impl<'a> Addon<'a> {
         class(route) == NAME || (is_alias && route::is_ingress(route))
     }
 
+    /// Traefik never clears the addresses that it wrote, and its Service may have gained or lost some since.
+    fn is_served_elsewhere(&self, ingress: &Object) -> bool {
+        let service = self.snapshot.find("services", NAMESPACE, NAME);
+        let (listed, own) = (addresses(ingress), service.map(|it| addresses(it.object())).unwrap_or_default());
+        !listed.is_empty() && listed.is_disjoint(&own)
+    }
+
     /// Also if no controller serves the route, because a shorter path of the add-on would.
     pub(super) fn must_protect(&self, route: &Object) -> bool {
         let is_orphan = || {
             route::is_ingress(route)
                 && self.snapshot.find(CLASSES, "", class(route)).is_none()
-                && route.at("status").at("loadBalancer").list("ingress").is_empty()
+                && !self.is_served_elsewhere(route)
         };
         let restricts = route::ignored_annotation(route).is_some()
             || route::tls_options(route).is_some()
