@@ -83,8 +83,15 @@ fn normalized(name: &str) -> String {
     name.trim().trim_end_matches('.').to_ascii_lowercase()
 }
 
+/// The values of one of Traefik's annotations. It ignores the case of the name, so there can be several.
+fn spellings<'a>(object: &'a Object, annotation: &str) -> Vec<&'a str> {
+    let name = annotation.strip_prefix(traefik::PREFIX);
+    traefik::annotations(object).filter(|(key, _)| Some(key.as_str()) == name).map(|(_, value)| value).collect()
+}
+
 pub(crate) fn is_fallback(object: &Object) -> bool {
-    object.annotation(PRIORITY) == Some("1")
+    let priorities = spellings(object, PRIORITY);
+    !priorities.is_empty() && priorities.into_iter().all(|it| it == "1")
 }
 
 impl Usage {
@@ -265,6 +272,7 @@ pub fn check(snapshot: &Snapshot, reserved: &Reserved, storage: &str, new: &Obje
 /// Checks that nothing in an Ingress can break out of its rule in the proxy, and so select another host.
 pub fn check_paths(ingress: &Object) -> Result<(), Refusal> {
     let mut paths = ingress.at("spec").list("rules").iter().flat_map(|rule| rule.at("http").list("paths"));
-    let is_plain = ingress.annotation(PATH_MATCHER).is_none_or(|it| matches!(it, "Path" | "PathPrefix" | "PathRegexp"));
+    let is_plain =
+        spellings(ingress, PATH_MATCHER).into_iter().all(|it| matches!(it, "Path" | "PathPrefix" | "PathRegexp"));
     if is_plain && !paths.any(|path| path.text("path").contains(['`', '"'])) { Ok(()) } else { Err(Refusal::Path) }
 }

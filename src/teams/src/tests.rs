@@ -319,3 +319,18 @@ fn traefiks_resources_and_references_stay_in_their_namespace() {
         assert_eq!(traefik::overreach(&snapshot, storage, &new, Some(&new)), None);
     }
 }
+
+#[test]
+fn traefiks_annotations_are_read_in_every_spelling() {
+    let with = |entries: &[(&str, &str)]| {
+        let annotations: Value =
+            entries.iter().map(|(name, value)| (format!("{PREFIX}router.{name}"), *value)).collect();
+        object("team", "i", json!({"metadata": {"annotations": annotations}}))
+    };
+    let rule = "Host(`a`) || Path";
+    assert_eq!(verdict(hosts::check_paths(&with(&[("pathMatcher", "Path")]))), "Ok");
+    assert_eq!(verdict(hosts::check_paths(&with(&[("pathMatcher", rule)]))), "Path");
+    assert_eq!(verdict(hosts::check_paths(&with(&[("pathmatcher", "Path"), ("PATHMATCHER", rule)]))), "Path");
+    assert!(hosts::is_fallback(&with(&[("Priority", "1")])));
+    assert!(!hosts::is_fallback(&with(&[("priority", "1"), ("Priority", "1000")])));
+}

@@ -221,6 +221,7 @@ fn a_guard_outranks_a_route_whose_restriction_is_not_enforced() {
         (json!({USES: "retry@file", "traefik.ingress.kubernetes.io/router.priority": "1"}), "-1"),
         (json!({USES: "retry@file", "traefik.ingress.kubernetes.io/router.priority": "x"}), "Malformed 60"),
         (json!({USES: "retry@file", "traefik.ingress.kubernetes.io/router.entrypoints": "x"}), "NoEntryPoint 60"),
+        (json!({"traefik.ingress.kubernetes.io/router.Middleware": "retry@file"}), "Malformed 60"),
         (json!({USES: "login@file"}), "Missing 60"),
         (json!({USES: "login"}), "Missing 60"),
     ] {

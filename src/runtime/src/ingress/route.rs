@@ -162,7 +162,8 @@ pub(super) fn ignored_annotation(ingress: &Object) -> Option<Gap> {
         if !IGNORED_DOMAINS.contains(&domain) || matches!(value, "" | "false" | "off") {
             return None;
         }
-        let restricts = match name {
+        let name = name.to_ascii_lowercase();
+        let restricts = match name.as_str() {
             "router.middleware" | "router.tls.option" | "middlewares" => return Some(Gap::Malformed(key.to_owned())),
             "whitelist-source-range" | "allowlist-source-range" => value.split(',').all(|it| it.trim() != "0.0.0.0/0"),
             "denylist-source-range" | "blacklist-source-range" | "enable-global-auth" | "enable-modsecurity" => true,
