@@ -57,3 +57,6 @@ pub use k8s_openapi;
 pub use object::Object;
 pub use resource::{Registry, Resource};
 pub use status::{FieldError, Reason, StatusError};
+
+/// The label of a team's Namespace.
+pub const TEAM_LABEL: &str = "barque.dev/team";

@@ -14,6 +14,8 @@ pub const SPREAD: &str = "spread";
 pub const STUCK: &str = "stuck";
 /// The extra Pod's annotation, with the time from which it must serve without a failure. It outlasts the move.
 pub const SERVING_SINCE: &str = "barque.dev/serving-since";
+/// The extra Pod's annotation, with the reason for which the leader deletes it.
+pub const UNDONE: &str = "barque.dev/move-undone";
 /// The annotation of a ReplicaSet or ReplicationController whose working Pods stay, with the reason.
 pub const FAILED_MOVE: &str = "barque.dev/failed-move";
 /// The annotation of a Pod or workload: `false` keeps it in place, and `true` overrides [`keeps_pod`].

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// A storage name.
 pub const NAMESPACES: &str = "namespaces";
 /// The label of a team's Namespace.
-pub const LABEL: &str = "barque.dev/team";
+pub const LABEL: &str = barque_api::TEAM_LABEL;
 /// A storage name.
 pub const SERVICES: &str = "services";
 /// A storage name.

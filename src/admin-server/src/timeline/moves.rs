@@ -3,13 +3,10 @@
 use barque_admin::findings::Severity::{self, Info, Warning};
 use barque_admin::timeline::Kind;
 use barque_api::node_health::UNRELIABLE;
-use barque_api::pod_move::{CAUSE, FAILED_MOVE, MOVE_TO, REPLACES, SPREAD, STUCK};
+use barque_api::pod_move::{CAUSE, FAILED_MOVE, MOVE_TO, REPLACES, SPREAD, STUCK, UNDONE};
 use barque_store::Record;
 
 use super::fact::{Fact, mentions};
-
-/// The extra Pod's annotation, with the reason for which the leader deletes it.
-const UNDONE: &str = "barque.dev/move-undone";
 
 fn is_extra(pod: &Record) -> bool {
     mentions(pod, REPLACES) && pod.field(&["metadata", "labels", REPLACES]).is_some()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::pod_move::{CAUSE, FAILED_MOVE, SERVING_SINCE, SPREAD, STUCK};
+use barque_api::pod_move::{CAUSE, FAILED_MOVE, SERVING_SINCE, SPREAD, STUCK, UNDONE};
 use barque_api::world::format_time;
 use barque_runtime::{DeleteOptions, Record, Write, WriteKind};
 use serde_json::json;
@@ -20,8 +20,6 @@ const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_READY: Duration = Duration::from_secs(3);
 /// Of a stuck Pod's replacement. That of a working Pod must not restart at all.
 const MAX_RESTARTS: i32 = 1;
-/// The surge Pod's annotation, with the reason for which it is deleted. The timeline reads it.
-const UNDONE: &str = "barque.dev/move-undone";
 
 #[derive(Debug, PartialEq)]
 pub enum Step {

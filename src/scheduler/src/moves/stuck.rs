@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
+use barque_api::TEAM_LABEL;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::stuck::Stuck;
@@ -17,8 +18,6 @@ use crate::pod::PodInfo;
 const GRACE: Duration = Duration::from_secs(10);
 /// Of one Pod.
 const MAX_EVENTS: usize = 64;
-/// The label of a team's Namespace.
-const TEAM: &str = "barque.dev/team";
 
 /// The stage of its start at which a Pod is stuck. It decides which nodes the Pod may move to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +66,7 @@ pub fn stuck(snapshot: &Snapshot, pod: &Replica<'_>, now: Timestamp) -> Option<S
 pub fn stranding_nodes(snapshot: &Snapshot, now: Timestamp) -> HashSet<String> {
     let counts = |pod: &str| {
         let namespace = snapshot.find("namespaces", "", pod.split('/').next().unwrap_or_default());
-        namespace.is_none_or(|it| it.object().label(TEAM).is_none())
+        namespace.is_none_or(|it| it.object().label(TEAM_LABEL).is_none())
     };
     let all = stranded(snapshot, now).into_iter();
     all.filter(|(_, pods)| pods.iter().any(|pod| counts(pod))).map(|(node, _)| node).collect()
