@@ -1,10 +1,11 @@
 //! Stores the guards that [`barque_runtime::ingress`] asks for, and their Service.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use barque_api::traefik::{self, GUARD, INGRESS_ROUTES, MIDDLEWARES, TLS_OPTIONS};
 use barque_api::{Object, crd, hex};
-use barque_runtime::ingress::{Addon, ROUTES};
+use barque_runtime::ingress::{Addon, GUARD_SOURCE, ROUTES};
 use barque_runtime::{
     Batch, Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, WriteKind,
 };
@@ -16,6 +17,8 @@ use crate::patch;
 
 const INGRESSES: &str = ROUTES[0];
 const SECRETS: &str = "secrets";
+/// Until a guard that was rejected is written again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Guards {
     /// Otherwise they are removed.
@@ -77,25 +80,33 @@ impl Controller for Guards {
             // Its Pods may still serve while the Deployment is restored.
             _ => return Reconcile::done(),
         };
-        let (mut kept, mut changes) = (BTreeSet::new(), Vec::new());
+        let (mut kept, mut pending, mut changes) = (BTreeSet::new(), BTreeSet::<String>::new(), Vec::new());
         for (storage, value) in wanted {
             let object = Object::from_value(value).expect("guards are JSON objects");
             kept.insert(object.name().to_owned());
-            match snapshot.find(storage, NAMESPACE, object.name()) {
-                None => changes.push(patch::create(storage, object)),
-                Some(record) if has_fields(&record.object().0, &object.0) => {}
-                Some(record) => {
-                    changes.push(patch::write_to(storage, record, WriteKind::Patch(Value::Object(object.0))));
-                }
+            let stored = snapshot.find(storage, NAMESPACE, object.name());
+            if stored.is_some_and(|record| has_fields(&record.object().0, &object.0)) {
+                continue;
             }
+            pending.extend(object.label(GUARD_SOURCE).map(str::to_owned));
+            changes.push(match stored {
+                None => patch::create(storage, object),
+                Some(record) => patch::write_to(storage, record, WriteKind::Patch(Value::Object(object.0))),
+            });
         }
-        // Old guards go only once the new ones exist.
         let mut plan = Reconcile::done();
-        plan.batches.extend((!changes.is_empty()).then(|| Batch::of(changes)));
+        if !changes.is_empty() {
+            // A guard that is rejected must not hold up those of other routes.
+            plan.batches.push(Batch::of(changes).best_effort());
+            plan.requeue_after = Some(RETRY_INTERVAL);
+        }
         for storage in [INGRESSES, INGRESS_ROUTES, SERVICES] {
             for record in snapshot.list(storage, Some(NAMESPACE)) {
                 let object = record.object();
-                if traefik::is_guard(object) && !kept.contains(object.name()) && !object.is_terminating() {
+                // A route's old guards go only once its new ones exist.
+                let is_needed =
+                    kept.contains(object.name()) || object.label(GUARD_SOURCE).is_some_and(|it| pending.contains(it));
+                if traefik::is_guard(object) && !is_needed && !object.is_terminating() {
                     plan.writes.push(patch::delete(storage, record));
                 }
             }

@@ -336,3 +336,20 @@ fn an_ingress_that_loses_its_class_stays_guarded_until_another_controller_serves
         assert_eq!(protection(&cluster), expected, "{address}");
     }
 }
+
+#[test]
+fn a_rejected_guard_holds_up_only_its_own_route() {
+    let mut cluster = with_definitions(true, 0);
+    put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "retry@file"})));
+    put(&mut cluster, INGRESSES, "api", ingress("/api", "Prefix", json!({USES: "retry@file"})));
+    assert_eq!(protection(&cluster), "54 58");
+    cluster.limit(INGRESSES, 0);
+    cluster.patch(INGRESSES, "shop", "admin", json!({"metadata": {"annotations": {USES: "login@file"}}}));
+    cluster.delete(INGRESSES, "shop", "api", DeleteOptions::default());
+    cluster.settle();
+    assert_eq!(protection(&cluster), "Missing 58");
+    cluster.limit(INGRESSES, 10);
+    cluster.advance(std::time::Duration::from_secs(10));
+    cluster.settle();
+    assert_eq!(protection(&cluster), "Missing 60");
+}

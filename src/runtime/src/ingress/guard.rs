@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::addon::{Addon, NAME, ROUTES};
 use super::route;
 
-/// The label with the uid of the guarded route.
-const SOURCE: &str = "app.kubernetes.io/instance";
+/// A guard's label with the uid of the guarded route.
+pub const GUARD_SOURCE: &str = "app.kubernetes.io/instance";
 const ROLE: &str = "app.kubernetes.io/component";
 const REFUSING: &str = "refusing";
 /// An Ingress has one priority, so each length of a rule needs a guard. Longer rules share the last one.
@@ -43,7 +43,7 @@ impl Addon<'_> {
         for (_, guard) in &mut guards {
             let metadata = &mut guard["metadata"];
             metadata["namespace"] = json!(NAMESPACE);
-            metadata["labels"] = json!({GUARD.0: GUARD.1, SOURCE: route.uid(), ROLE: role});
+            metadata["labels"] = json!({GUARD.0: GUARD.1, GUARD_SOURCE: route.uid(), ROLE: role});
             metadata["annotations"]["kubernetes.io/description"] = json!(description);
         }
         guards
@@ -52,7 +52,8 @@ impl Addon<'_> {
     /// Whether a stored guard outranks the route.
     pub fn is_refused(&self, route: &Object) -> bool {
         let all = ROUTES.into_iter().flat_map(|storage| self.snapshot.list(storage, Some(NAMESPACE)));
-        all.map(|it| it.object()).any(|it| it.label(SOURCE) == Some(route.uid()) && it.label(ROLE) == Some(REFUSING))
+        all.map(|it| it.object())
+            .any(|it| it.label(GUARD_SOURCE) == Some(route.uid()) && it.label(ROLE) == Some(REFUSING))
     }
 
     fn of_ingress(&self, ingress: &Object, refuses: bool) -> Vec<(&'static str, Value)> {

@@ -15,3 +15,4 @@ mod rule;
 
 pub use self::addon::{Addon, ROUTES, STRICT_MARKER};
 pub use self::gap::Gap;
+pub use self::guard::GUARD_SOURCE;
