@@ -38,7 +38,7 @@ async fn shows(kubectl: &Kubectl, arguments: &str, expected: &[&str]) {
     .await;
 }
 
-/// Waits until a client outside the cluster gets a body from a node.
+/// Waits until a client outside the cluster gets a body from a node. Options of curl may precede the URL.
 async fn serves(hosts: &Hosts, node: &str, url: &str, expected: &str) {
     let (ca, address) = (hosts.bed().dir().join("shop.crt"), hosts.ipv4(node));
     let request = format!("curl -sS -m 5 --cacert {} --connect-to ::{address}: {url}", ca.display());
@@ -94,6 +94,79 @@ fn gateway_definitions() -> Value {
             "spec": {"group": group, "scope": scope, "names": {"kind": kind, "plural": plural}, "versions": versions}})
     });
     json!({"apiVersion": "v1", "kind": "List", "items": items})
+}
+
+/// Traefik's own kinds, without their schemas. It serves none of them until it can list them all.
+fn traefik_definitions() -> Value {
+    let version = json!({"name": "v1alpha1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}});
+    let items = [
+        "IngressRoute",
+        "IngressRouteTCP",
+        "IngressRouteUDP",
+        "Middleware",
+        "MiddlewareTCP",
+        "ServersTransport",
+        "ServersTransportTCP",
+        "TLSOption",
+        "TLSStore",
+        "TraefikService",
+    ]
+    .map(|kind| {
+        let plural = format!("{}s", kind.to_lowercase());
+        json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": format!("{plural}.traefik.io")},
+            "spec": {"group": "traefik.io", "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+                "versions": [version]}})
+    });
+    json!({"apiVersion": "v1", "kind": "List", "items": items})
+}
+
+/// Installs Traefik's CRDs, and checks that a login is asked for or the route refused, whatever else would serve it.
+async fn a_login_is_enforced(hosts: &Hosts, kubectl: &Kubectl) {
+    kubectl.apply(&traefik_definitions().to_string()).await;
+    eventually_by_command("Traefik's Pods are replaced", || async {
+        let pods =
+            kubectl.ok("-n kube-system get pods --no-headers -o custom-columns=A:.spec.containers[0].args").await;
+        if !pods.is_empty() && pods.lines().all(|it| it.contains("kubernetescrd")) { Ok(()) } else { Err(pods) }
+    })
+    .await;
+    let credentials = "--from-literal username=admin --from-literal password=secret";
+    kubectl.ok(&format!("create secret generic users --type kubernetes.io/basic-auth {credentials}")).await;
+    let object = |kind: &str, name: &str, spec: Value| {
+        json!({"apiVersion": "traefik.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string()
+    };
+    kubectl.apply(&object("Middleware", "login", json!({"basicAuth": {"secret": "users"}}))).await;
+
+    let login = "traefik.ingress.kubernetes.io/router.middlewares=default-login@kubernetescrd";
+    kubectl.ok(&format!("create ingress admin --rule shop.test/apiary*=sites:shop --annotation {login}")).await;
+    serves(hosts, "h1", "-o /dev/null -w %{http_code} http://shop.test/apiary/", "401").await;
+    serves(hosts, "h1", "--fail -u admin:secret http://shop.test/apiary/", "shop").await;
+
+    // Traefik drops the Ingress, and leaves its addresses in the status.
+    eventually_by_command("the Ingress has an address", || async {
+        let found = kubectl.ok("get ingress admin -o jsonpath={.status.loadBalancer.ingress[*].ip}").await;
+        if found.trim().is_empty() { Err("it has none") } else { Ok(()) }
+    })
+    .await;
+    let patched = kubectl.run(r#"patch ingress admin --type merge -p {"spec":{"ingressClassName":"typo"}}"#).await;
+    assert!(patched.stderr.contains("requests are refused"), "{patched:?}");
+    serves(hosts, "h1", "http://shop.test/apiary/", "no available server").await;
+    kubectl.ok("delete ingress admin").await;
+
+    // By default it ranks below the public `/api`, whose rule is longer.
+    let route = |priority: u16| {
+        let rule = json!({"kind": "Rule", "match": "Host(`shop.test`) && PathPrefix(`/api/index.html`)",
+            "priority": priority, "middlewares": [{"name": "login"}], "services": [{"name": "headless", "port": 8002}]});
+        object("IngressRoute", "admin", json!({"routes": [rule]}))
+    };
+    let applied = kubectl.with_input(&["apply", "-f", "-"], &route(0)).await;
+    assert!(applied.stderr.contains("requests are refused"), "{applied:?}");
+    serves(hosts, "h1", "http://shop.test/api/index.html", "no available server").await;
+    serves(hosts, "h1", "http://shop.test/api/", "api").await;
+    kubectl.apply(&route(1000)).await;
+    serves(hosts, "h1", "-o /dev/null -w %{http_code} http://shop.test/api/index.html", "401").await;
+    serves(hosts, "h1", "--fail -u admin:secret http://shop.test/api/index.html", "api").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,6 +247,7 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
         serves(&hosts, "h1", "http://shop.test/apiary/", "shop").await;
         kubectl.ok("delete ingress admin").await;
     }
+    a_login_is_enforced(&hosts, &kubectl).await;
 
     shows(&kubectl, "get gatewayclass traefik -o jsonpath={.status.conditions[0].status}", &["True"]).await;
     kubectl.apply(include_str!("../data/gateway.yaml")).await;
