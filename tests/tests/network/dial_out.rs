@@ -23,6 +23,16 @@ fn put_behind_nat(hosts: &Hosts, host: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// Joins and starts a dial-out node.
+pub async fn join_from_behind_nat(hosts: &Hosts, host: &str) {
+    let token = hosts.barque("h1", &["cluster", "token", "create", "--role=node"]).await.ok();
+    put_behind_nat(hosts, host);
+    let (server, address) = (hosts.url("h1"), hosts.ipv4(host).to_string());
+    let join = ["join-node", token.trim(), "--server", &server, "--name", host, "--address", &address, "--dial-out"];
+    hosts.barque(host, &join).await.ok();
+    hosts.start(host, Daemon::Agent);
+}
+
 #[tokio::test]
 async fn nodes_behind_nat_run_pods_services_logs_and_exec() {
     if !has_wireguard() {
@@ -35,15 +45,8 @@ async fn nodes_behind_nat_run_pods_services_logs_and_exec() {
     let Some(hosts) = Hosts::launch(plan).await else { return };
 
     step("two nodes join from behind NAT");
-    let (token, server) =
-        (hosts.barque("h1", &["cluster", "token", "create", "--role=node"]).await.ok(), hosts.url("h1"));
     for host in BEHIND_NAT {
-        put_behind_nat(&hosts, host);
-        let address = hosts.ipv4(host).to_string();
-        let join =
-            ["join-node", token.trim(), "--server", &server, "--name", host, "--address", &address, "--dial-out"];
-        hosts.barque(host, &join).await.ok();
-        hosts.start(host, Daemon::Agent);
+        join_from_behind_nat(&hosts, host).await;
     }
     for host in BEHIND_NAT {
         hosts.node_ready(host).await;

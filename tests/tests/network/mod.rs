@@ -1,6 +1,7 @@
 //! The Pod network, Services and NetworkPolicy on separate hosts.
 
 mod application;
+mod dead_master;
 mod dial_out;
 mod echo;
 mod external;
