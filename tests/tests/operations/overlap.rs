@@ -85,6 +85,8 @@ async fn operations_know_of_each_other_and_backups_follow_them() {
 
     println!("without a bucket, the next change leaves the off-site backup behind");
     fs::rename(storage.join("vault"), storage.join("gone")).unwrap();
+    // The server caches its directories for a moment, in which an upload would create the bucket again.
+    until(&cluster, "backup list", false, "NoSuchBucket").await;
     until(&cluster, "recovery-key --rotate", false, "keep the former one").await;
     until(&cluster, "status --check", false, "fails to upload backups").await;
     until(&cluster, "rotate-ca", true, "no backup with the new keys may be in the bucket").await;
