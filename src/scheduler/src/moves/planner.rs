@@ -144,7 +144,9 @@ impl Planner {
                 Some(Action::from(step::keep(new)))
             }
             Step::Complete(writes) => {
-                (attempts.count, attempts.next) = (0, at);
+                // A command chooses its next move itself, and its user must get to see the result.
+                let pause = if new.annotation(CAUSE).is_empty() { RETRY.initial } else { Duration::ZERO };
+                (attempts.count, attempts.next) = (0, at + pause);
                 if let Some(from) = attempts.stuck_on.take() {
                     self.nodes.note_failed_start(&from, tenant(workload), at, now);
                     attempts.avoided.insert(from, at + AVOID.initial);

@@ -239,6 +239,14 @@ fn only_a_probed_pod_that_is_moved_by_command_takes_less_than_a_minute() {
 }
 
 #[test]
+fn spreading_pauses_after_a_move_by_command() {
+    let mut scene = Scene::moving();
+    scene.set("new", json!({"metadata": {"annotations": {CAUSE: null}}}));
+    assert_eq!([scene.after(60), scene.after(10)], ["patch new", "delete p0, keep new"]);
+    assert_eq!([scene.after(14), scene.after(1)], ["", "create on b1"]);
+}
+
+#[test]
 fn after_one_bad_move_working_pods_stay_under_any_leader() {
     let (undone, late) = ("patch set, patch new, delete new", "patch set, patch new");
     let crash = restarted(Timestamp::UNIX_EPOCH);
