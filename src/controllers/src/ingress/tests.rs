@@ -233,6 +233,28 @@ fn a_guard_outranks_a_route_whose_restriction_is_not_enforced() {
 }
 
 #[test]
+fn a_restriction_that_plain_http_bypasses_gets_a_warning() {
+    const ENTRY_POINTS: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
+    for (entry_points, of_root, is_warned) in [
+        ("websecure", json!({}), true),
+        ("web,websecure", json!({}), false),
+        ("websecure", json!({ENTRY_POINTS: "websecure"}), false),
+        // It may redirect.
+        ("websecure", json!({USES: "retry@file"}), false),
+    ] {
+        let mut cluster = with_definitions(true, 0);
+        put(&mut cluster, INGRESSES, "root", ingress("/", "Prefix", of_root.clone()));
+        let restricted = json!({USES: "retry@file", ENTRY_POINTS: entry_points});
+        put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", restricted));
+        let snapshot = cluster.snapshot();
+        let admin = snapshot.find(INGRESSES, "shop", "admin").unwrap().object();
+        let warning = Addon::of(&snapshot).unwrap().warning(admin);
+        assert_eq!(warning.is_some(), is_warned, "{entry_points} {of_root}: {warning:?}");
+        assert!(warning.is_none_or(|it| it.contains("serves http://a.test/admin")));
+    }
+}
+
+#[test]
 fn guards_follow_a_chain_to_its_secret_and_go_with_the_option() {
     let mut cluster = with_definitions(true, 10);
     put(&mut cluster, MIDDLEWARES, "all", json!({"spec": {"chain": {"middlewares": [{"name": "login"}]}}}));

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::gap::Gap;
 use super::provider::Provider;
 use super::route::{self, Path};
+use super::rule::Scope;
 
 /// The storage names of routes.
 pub const ROUTES: [&str; 2] = ["ingresses.networking.k8s.io", INGRESS_ROUTES];
@@ -76,10 +77,35 @@ impl<'a> Addon<'a> {
     pub fn warning(&self, route: &Object) -> Option<String> {
         let Some(gap) = self.gap(route) else {
             let unserved = self.provider.check_definitions().err();
-            return unserved.filter(|_| !route::is_ingress(route) && self.is_ours(route)).map(|it| it.to_string());
+            let unserved = unserved.filter(|_| !route::is_ingress(route) && self.is_ours(route));
+            return unserved.map(|it| it.to_string()).or_else(|| self.plain_http_warning(route));
         };
         let effect = if self.can_guard(route) { "requests are refused" } else { "requests may be served to anyone" };
         Some(format!("its restrictions are not enforced, so {effect}: {gap}"))
+    }
+
+    /// For a restricted route that takes only HTTPS, if an open route serves one of its paths over plain HTTP.
+    /// That is what the manifests ask for, so it is no [`Gap`].
+    fn plain_http_warning(&self, route: &Object) -> Option<String> {
+        if route::takes_plain_http(route)
+            || !self.must_protect(route)
+            || self.provider.has_flag("--entrypoints.web.http.redirections")
+        {
+            return None;
+        }
+        let plain = self.routes().into_iter().filter(|it| self.is_ours(it) && route::takes_plain_http(it));
+        let rivals: Vec<_> = plain.flat_map(|it| self.restricted_paths(it)).collect();
+        let is_open = |path: &Path<'_>| {
+            let all = rivals.iter().flat_map(|(restrictions, paths)| paths.iter().map(move |it| (restrictions, it)));
+            let served = all.filter(|(_, it)| it.scope.covers(&path.scope)).max_by_key(|(_, it)| it.priority);
+            served.is_some_and(|(restrictions, _)| restrictions.is_empty())
+        };
+        let restricted = self.restricted_paths(route).into_iter().filter(|(restrictions, _)| !restrictions.is_empty());
+        let Scope { host, path, .. } = restricted.flat_map(|(_, paths)| paths).find(is_open)?.scope;
+        Some(format!(
+            "it restricts only HTTPS, and another route serves http://{host}{path} to anyone; \
+             redirect HTTP, see docs/applications/ingress.md"
+        ))
     }
 
     /// The guard of an IngressRoute is one too, and cannot refer to a TLSOption or a parent in another namespace.

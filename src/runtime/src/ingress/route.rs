@@ -126,14 +126,20 @@ fn disables_tls(ingress: &Object) -> bool {
     values(ingress, "router.tls").iter().any(|it| it.eq_ignore_ascii_case("false"))
 }
 
+/// Its entry points, each with whether it takes HTTPS there.
+fn listeners(route: &Object) -> BTreeSet<(&str, bool)> {
+    let (named, tls) = (entry_points(route), needs_tls(route));
+    let all = if named.is_empty() { vec!["web", "websecure"] } else { named };
+    all.into_iter().map(|name| (name, tls || name == "websecure")).collect()
+}
+
 /// Whether two routes can get the same connection.
 pub(super) fn share_a_listener(one: &Object, other: &Object) -> bool {
-    let [one, other] = [one, other].map(|route| {
-        let (named, tls) = (entry_points(route), needs_tls(route));
-        let all = if named.is_empty() { vec!["web", "websecure"] } else { named };
-        all.into_iter().map(|name| (name, tls || name == "websecure")).collect::<BTreeSet<_>>()
-    });
-    !one.is_disjoint(&other)
+    !listeners(one).is_disjoint(&listeners(other))
+}
+
+pub(super) fn takes_plain_http(route: &Object) -> bool {
+    listeners(route).contains(&("web", false))
 }
 
 /// A reference in one of Traefik's resources, as an annotation would have it.
