@@ -54,6 +54,7 @@ pub use options::{AdmissionOptions, Exemptions, PluginProblem, PodSecurityOption
 pub use pod_security::{InvalidPolicy, Level, LevelVersion, Version};
 pub(crate) use priority::SYSTEM_CLASSES;
 pub(crate) use service_account::{ACCOUNTS, DEFAULT as DEFAULT_ACCOUNT, VOLUME as TOKEN_VOLUME, account_of};
+pub(crate) use storage::BETA_CLASS;
 pub use toleration_limits::TolerationLimits;
 
 /// Storage name of namespaces.

@@ -16,7 +16,7 @@ const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io";
 const DEFAULT_CLASS: &[&str] =
     &["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// The class of a claim, before there was a field.
-const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+pub(crate) const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 /// The object of a kind that one of the annotations marks as the default; of
 /// several the youngest, then the first by name.

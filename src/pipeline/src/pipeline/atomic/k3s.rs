@@ -9,6 +9,7 @@ use barque_runtime::ingress::Addon;
 use barque_store::{Record, Snapshot};
 use serde_json::Value;
 
+use crate::admission::BETA_CLASS;
 use crate::pipeline::releases::needs::pod_spec;
 
 const DIRECTORIES: [&str; 3] = ["/run/k3s", "/var/lib/rancher", "/etc/rancher"];
@@ -30,10 +31,14 @@ pub(super) fn kind_hint(api_version: &str) -> &'static str {
 pub(super) fn warnings(snapshot: &Snapshot, record: &Record) -> BTreeSet<String> {
     let (object, mut found) = (record.object_once(), BTreeSet::new());
     let spec = object.at("spec");
+    let of_template = |claim: &Value| of_claim(snapshot, claim.at("metadata"), claim.at("spec"));
     match &*record.key().resource {
-        "persistentvolumeclaims" => found.extend(of_claim(snapshot, spec)),
+        "persistentvolumeclaims" => found.extend(of_claim(snapshot, object.at("metadata"), spec)),
+        "persistentvolumes" => {
+            found.extend(["hostPath", "local"].into_iter().filter_map(|source| of_path(spec.at(source))));
+        }
         "statefulsets.apps" => {
-            found.extend(spec.list("volumeClaimTemplates").iter().filter_map(|it| of_claim(snapshot, it.at("spec"))));
+            found.extend(spec.list("volumeClaimTemplates").iter().filter_map(of_template));
         }
         "networkpolicies.networking.k8s.io" => found.extend(of_policy(snapshot, spec)),
         _ => {}
@@ -41,22 +46,28 @@ pub(super) fn warnings(snapshot: &Snapshot, record: &Record) -> BTreeSet<String>
     let Some(pod) = pod_spec(record.key(), &object) else { return found };
     found.extend(of_selectors(snapshot, pod));
     for volume in pod.list("volumes") {
-        found.extend(of_claim(snapshot, volume.at("ephemeral").at("volumeClaimTemplate").at("spec")));
-        let path = volume.at("hostPath").text("path");
-        if DIRECTORIES.into_iter().any(|it| path.contains(it)) {
-            found.insert(format!("the hostPath {path} is k3s's, and Barque puts nothing there"));
-        }
+        found.extend(of_template(volume.at("ephemeral").at("volumeClaimTemplate")));
+        found.extend(of_path(volume.at("hostPath")));
     }
     found
 }
 
-fn of_claim(snapshot: &Snapshot, spec: &Value) -> Option<String> {
-    let class = spec.text("storageClassName");
+fn of_path(source: &Value) -> Option<String> {
+    let path = source.text("path");
+    let is_of_k3s = DIRECTORIES.into_iter().any(|it| path.contains(it));
+    is_of_k3s.then(|| format!("the hostPath {path} is k3s's, and Barque puts nothing there"))
+}
+
+fn of_claim(snapshot: &Snapshot, metadata: &Value, spec: &Value) -> Option<String> {
+    let (place, class) = match metadata.at("annotations").text(BETA_CLASS) {
+        "" => ("storageClassName", spec.text("storageClassName")),
+        class => (BETA_CLASS, class),
+    };
     let can_bind = class.is_empty()
         || !spec.text("volumeName").is_empty()
         || snapshot.find("storageclasses.storage.k8s.io", "", class).is_some()
         || snapshot.list("persistentvolumes", None).any(|it| it.text(&["spec", "storageClassName"]) == class);
-    (!can_bind).then(|| format!("the StorageClass {class} does not exist; remove storageClassName to get the default"))
+    (!can_bind).then(|| format!("the StorageClass {class} does not exist; remove {place} to get the default"))
 }
 
 fn of_policy(snapshot: &Snapshot, spec: &Value) -> Option<String> {
@@ -120,6 +131,12 @@ mod tests {
             ("pods", json!({"volumes": [{"hostPath": {"path": "/run/k3s/containerd"}}]}), Some("hostPath")),
             ("persistentvolumeclaims", claim.clone(), Some("local-path")),
             ("statefulsets.apps", json!({"volumeClaimTemplates": [{"spec": claim}]}), Some("local-path")),
+            (
+                "statefulsets.apps",
+                json!({"volumeClaimTemplates": [{"metadata": {"annotations": {BETA_CLASS: "local-path"}}}]}),
+                Some(BETA_CLASS),
+            ),
+            ("persistentvolumes", json!({"hostPath": {"path": "/var/lib/rancher/k3s/storage/x"}}), Some("hostPath")),
             ("persistentvolumes", claim.clone(), None),
             ("persistentvolumeclaims", claim, None),
         ] {
