@@ -30,7 +30,7 @@ pub struct Link {
 /// Why no master responded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    #[error("no master with a quorum responds")]
+    #[error("no master with a quorum responds in time")]
     Unavailable,
     #[error("a master is too old to grant one; upgrade all masters")]
     Unimplemented,
