@@ -298,13 +298,11 @@ impl Life {
                 };
                 let mut operations = Vec::new();
                 for (field, value) in change.as_object().unwrap() {
-                    if field == "metadata" {
-                        // As a whole it names a version, which may be gone by now.
-                        let inside = value.as_object().unwrap().iter();
+                    if let Some(inside) = value.as_object().filter(|_| present[field].is_object()) {
+                        // As a whole it would undo what a controller has written since, such as a node's `podCIDR`.
+                        let parts = inside.iter();
                         operations.extend(
-                            inside.map(|(name, value)| {
-                                add(format!("/metadata/{name}"), &present["metadata"][name], value)
-                            }),
+                            parts.map(|(name, value)| add(format!("/{field}/{name}"), &present[field][name], value)),
                         );
                     } else {
                         operations.push(add(format!("/{field}"), &present[field], value));
