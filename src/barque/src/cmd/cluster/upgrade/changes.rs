@@ -265,6 +265,14 @@ pub const CHANGES: &[Change] = &[
         remedy: "to empty such a node sooner, drain it",
     },
     Change {
+        code: "CpuLimitTransfer",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A leader whose cgroup allows a quarter of a core or less transfers leadership to a master with more.",
+        remedy: "raise the CPU limit of a master that must lead",
+    },
+    Change {
         code: "ApiResponses",
         from: UP_TO_0_4,
         when: |_| true,
