@@ -93,7 +93,7 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
 
 # The headings of `make help`, each with its targets in order.
 HELP := Everyday: dev test build install fix lint check help; \
@@ -102,7 +102,7 @@ HELP := Everyday: dev test build install fix lint check help; \
   Failover drills: drill drill-power drill-distance drill-postgresql drill-docker drill-dev; \
   Compatibility with Kubernetes: conformance commands differential interoperability; \
   Benchmarks: bench instructions bench-peers bench-etcd bench-targets bench-network bench-node bench-idle bench-shipping \
-    bench-volume-backups bench-notifications; \
+    bench-pod-start bench-volume-backups bench-notifications; \
   Releases and docs: dist deny book cli-docs rustdoc; \
   Set-up, which other targets run when they need it: deps clients previous ingress-image conformance-suite
 
@@ -338,7 +338,7 @@ fix: ## Format, and apply clippy's fixes
 
 # These targets start test hosts without nextest.
 ON_HOSTS := jepsen game-day test-ceph conformance drill drill-power drill-distance drill-postgresql \
-  bench-network bench-peers bench-node bench-volume-backups bench-notifications bench-shipping bench-idle
+  bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle
 $(ON_HOSTS): override SUDO += env BARQUE_DOCKERD=$(HOSTS_DOCKERD)
 $(ON_HOSTS): dockerd
 
@@ -485,6 +485,13 @@ bench-peers: packages ## Measure against Swarm and Nomad on three test hosts, as
 bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as root (ARGS="--pods 30 --churn 200" is shorter)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) node $(ARGS)
+
+bench-pod-start: packages clients ## Count the writes, Docker calls and programs of a Pod's start, as root (BARQUE_BIN=file, ARGS="--pods 20")
+ifndef BARQUE_BIN
+	$(call compile,--bin barque)
+endif
+	@$(call need,linux-perf procps)
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B benches/pod_start.py $(or $(BARQUE_BIN),$(BARQUE)) $(DRILL) $(ARGS)
 
 bench-volume-backups: packages clients ## Measure a volume's backup against restic by hand, as root (ARGS="FILES ROUNDS")
 	$(call compile,--bin barque)
