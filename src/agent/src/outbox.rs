@@ -1,17 +1,23 @@
 //! What a node has to tell the leader: the newest status of each Pod and a
 //! bounded number of events. Nothing leaves before a receipt confirms it.
 
+mod linger;
+#[cfg(test)]
+mod linger_tests;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use barque_api::json;
-use barque_api::k8s_openapi::api::core::v1::{ContainerState, PodCondition, PodStatus};
+use barque_api::k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use barque_api::typed::{Decode, Encode};
 use barque_proto::v1::{AgentEvent, ObjectRef, PodStatusUpdate, StatusBatch, StatusReceipt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use crate::pods::status::OWN_CONDITIONS;
+
+use linger::{Linger, is_routine, only_starts};
 
 /// Statuses in one batch.
 const MAX_BATCH_PODS: usize = 200;
@@ -23,8 +29,6 @@ const MAX_BATCH_EVENTS: usize = 100;
 const MAX_BATCH_VOLUMES: usize = 100;
 /// Events kept while there is no leader; the oldest go first.
 const MAX_EVENTS: usize = 500;
-/// Reason of the event that a container has started.
-const STARTED: &str = "Started";
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -41,9 +45,9 @@ struct Inner {
     confirmed: HashMap<String, PodStatusUpdate>,
     /// Pods that the leader no longer knows.
     gone: BTreeSet<String>,
-    /// Statuses refused for a reason that may pass, and those of little
-    /// interest; sent on `retry`.
+    /// Statuses refused for a reason that may pass; sent on `retry`.
     deferred: BTreeSet<String>,
+    linger: Linger,
     /// Pods forgotten while a last status was still to be sent.
     forgotten: BTreeSet<String>,
     /// Pods that are being deleted.
@@ -89,11 +93,10 @@ impl Outbox {
         inner.replaced += 1;
         let version = inner.replaced;
         // A Pod that was known to run and does not is news.
-        if !inner.confirmed.contains_key(&uid) && only_starts(&update) {
-            inner.deferred.insert(uid.clone());
-        } else {
-            inner.deferred.remove(&uid);
-        }
+        let may_wait = only_starts(&update) && inner.confirmed.get(&uid).is_none_or(only_starts);
+        let is_first = !inner.pods.contains_key(&uid);
+        inner.linger.status(&uid, may_wait, is_first, Instant::now());
+        inner.deferred.remove(&uid);
         inner.forgotten.remove(&uid);
         inner.pods.insert(uid, (version, update));
         drop(inner);
@@ -109,6 +112,8 @@ impl Outbox {
             inner.events.remove(at);
             inner.dropped_events += 1;
         }
+        let may_wait = is_routine(&event) && inner.events.len() + 1 < MAX_BATCH_EVENTS;
+        inner.linger.event(may_wait, Instant::now());
         inner.events.push_back(event);
         drop(inner);
         self.changed.notify_one();
@@ -142,6 +147,7 @@ impl Outbox {
         if is_back {
             inner.pods.remove(uid);
             inner.deferred.remove(uid);
+            inner.linger.release(uid);
             inner.confirmed.remove(uid);
             inner.repeated.remove(uid);
         }
@@ -157,6 +163,9 @@ impl Outbox {
         if inner.pods.contains_key(uid) {
             inner.forgotten.insert(uid.to_owned());
         }
+        if inner.linger.release(uid) {
+            self.changed.notify_one();
+        }
     }
 
     /// Sends again what the leader has confirmed and does not show. `shown` is the
@@ -164,6 +173,13 @@ impl Outbox {
     /// shown.
     pub fn compare(&self, uid: &str, shown: &PodStatus) {
         let mut inner = self.inner.lock();
+        if shown.phase.as_deref().is_some_and(|phase| phase != "Pending") && !inner.confirmed.contains_key(uid) {
+            if inner.linger.release(uid) {
+                self.changed.notify_one();
+            } else if !inner.pods.contains_key(uid) {
+                inner.linger.adopt(uid);
+            }
+        }
         if let Some((_, waiting)) = inner.pods.get(uid) {
             // What was sent again may show its effect before its receipt comes.
             let is_shown = |sent| own_part(sent, shown) == own_part(shown.clone(), shown);
@@ -205,19 +221,26 @@ impl Outbox {
 
     /// Waits until there may be something to send.
     pub async fn changed(&self) {
-        self.changed.notified().await;
+        let deadline = self.inner.lock().linger.deadline();
+        let Some(deadline) = deadline else { return self.changed.notified().await };
+        if timeout_at(deadline, self.changed.notified()).await.is_err() {
+            // Also here, or a caller that may not send yet would never wait again.
+            self.inner.lock().linger.expire(deadline);
+        }
     }
 
-    /// The next batch; none while another one is under way.
+    /// The next batch; none while another one is under way, or while all that waits may linger.
     pub fn next_batch(&self) -> Option<StatusBatch> {
         let mut inner = self.inner.lock();
         if inner.in_flight.is_some() {
             return None;
         }
+        inner.linger.expire(Instant::now());
         let mut bytes = 0;
         let mut sent = Vec::new();
         let mut pods = Vec::new();
-        for (uid, (version, update)) in inner.pods.iter().filter(|(uid, _)| !inner.deferred.contains(*uid)) {
+        let due = inner.pods.iter().filter(|(uid, _)| !inner.deferred.contains(*uid) && !inner.linger.holds(uid));
+        for (uid, (version, update)) in due {
             if pods.len() >= MAX_BATCH_PODS || (bytes > 0 && bytes + update.status.len() > MAX_BATCH_BYTES) {
                 break;
             }
@@ -227,12 +250,10 @@ impl Outbox {
         }
         let gone = inner.emptied.iter().filter(|(uid, _)| !inner.deferred.contains(*uid)).take(MAX_BATCH_VOLUMES);
         let (emptied, emptied_volumes): (Vec<_>, Vec<_>) = gone.map(|(uid, v)| (uid.clone(), v.clone())).unzip();
-        // That a container has started goes with the status that says so: one batch and
-        // one commit for both.
-        let can_wait = |event: &AgentEvent| event.reason == STARTED && inner.deferred.contains(&event.uid);
-        if pods.is_empty() && emptied.is_empty() && inner.events.iter().all(can_wait) {
+        if pods.is_empty() && emptied.is_empty() && inner.events.len() == inner.linger.held_events() {
             return None;
         }
+        inner.linger.release_events();
         let events: Vec<_> = inner.events.iter().take(MAX_BATCH_EVENTS).cloned().collect();
         inner.sequence += 1;
         let sequence = inner.sequence;
@@ -297,6 +318,7 @@ impl Outbox {
         let mut inner = self.inner.lock();
         inner.in_flight = None;
         inner.deferred.clear();
+        inner.linger.release_all();
         inner.repeated.clear();
         inner.unchecked.clear();
         drop(inner);
@@ -328,23 +350,6 @@ impl Outbox {
     pub fn in_flight(&self) -> bool {
         self.inner.lock().in_flight.is_some()
     }
-}
-
-/// Whether a status says no more than that a Pod's containers are about to be
-/// started. Most run a moment later, and then that is all there is to write.
-fn only_starts(update: &PodStatusUpdate) -> bool {
-    if json::member(&update.status, "phase") != Some(br#""Pending""#.as_slice()) {
-        return false;
-    }
-    let Ok(status) = PodStatus::decode(&update.status) else { return false };
-    let containers = [&status.init_container_statuses, &status.container_statuses].into_iter().flatten().flatten();
-    let is_created = |state: &ContainerState| {
-        let reason = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
-        matches!(reason, Some("ContainerCreating" | "PodInitializing"))
-    };
-    status.reason.is_none()
-        && status.container_statuses.is_some()
-        && containers.map(|container| &container.state).all(|state| state.as_ref().is_some_and(is_created))
 }
 
 fn is_own(condition: &PodCondition) -> bool {
@@ -454,54 +459,6 @@ mod tests {
         outbox.expect("a", false);
         outbox.report(update("a", "3"));
         assert_eq!(outbox.next_batch().expect("something").pods.len(), 2);
-    }
-
-    #[test]
-    fn that_a_pod_is_being_started_can_wait() {
-        let outbox = Outbox::default();
-        let starting =
-            r#"{"phase":"Pending","containerStatuses":[{"state":{"waiting":{"reason":"ContainerCreating"}}}]}"#;
-        outbox.report(update("slow", starting));
-        outbox.report(update("quick", starting));
-        assert!(outbox.next_batch().is_none());
-        let running = r#"{"phase":"Running","containerStatuses":[{"state":{"running":{}}}]}"#;
-        outbox.report(update("quick", running));
-        let batch = outbox.next_batch().expect("something");
-        assert_eq!(statuses(&batch), [("quick".into(), running.into())]);
-        outbox.receipt(&receipt(batch.sequence, vec![]));
-        outbox.retry();
-        assert_eq!(statuses(&outbox.next_batch().expect("something")), [("slow".into(), starting.into())]);
-        let failing = r#"{"phase":"Pending","containerStatuses":[{"state":{"waiting":{"reason":"ErrImagePull"}}}]}"#;
-        assert!(!only_starts(&update("a", failing)) && !only_starts(&update("a", r#"{"phase":"Pending"}"#)));
-    }
-
-    #[test]
-    fn that_a_container_has_started_is_told_with_the_status() {
-        let outbox = Outbox::default();
-        let starting =
-            r#"{"phase":"Pending","containerStatuses":[{"state":{"waiting":{"reason":"ContainerCreating"}}}]}"#;
-        let tell = |uid: &str, reason: &str| {
-            outbox.event(AgentEvent { uid: uid.into(), reason: reason.into(), ..Default::default() });
-        };
-        let sent = || {
-            let batch = outbox.next_batch()?;
-            outbox.receipt(&receipt(batch.sequence, vec![]));
-            Some((batch.pods.len(), batch.events.len()))
-        };
-        outbox.report(update("quick", starting));
-        tell("quick", STARTED);
-        assert_eq!(sent(), None);
-        outbox.report(update("quick", r#"{"phase":"Running"}"#));
-        assert_eq!(sent(), Some((1, 1)));
-        tell("quick", STARTED);
-        assert_eq!(sent(), Some((0, 1)), "no status waits");
-        outbox.report(update("slow", starting));
-        tell("slow", "Pulling");
-        assert_eq!(sent(), Some((0, 1)), "other events do not wait");
-        tell("slow", STARTED);
-        assert_eq!(sent(), None);
-        outbox.retry();
-        assert_eq!(sent(), Some((1, 1)));
     }
 
     #[test]
