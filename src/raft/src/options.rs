@@ -188,7 +188,8 @@ pub struct Bounds {
     /// As long as fewer log entries are under way, the next one leaves at once;
     /// then it waits a few milliseconds for more transactions, unless it is full.
     /// Under load, when entries hold several transactions, one counts for all. The
-    /// same for requests to the leader. From 1 to `entries_in_flight`.
+    /// same for requests to the leader. From 1 to `entries_in_flight`. A controller's
+    /// write also waits for those that its thread is about to add.
     pub prompt_entries: usize,
     /// Transactions that wait to be proposed; more are refused.
     pub waiting_txns: usize,

@@ -40,6 +40,13 @@ impl Company {
         });
     }
 
+    /// As [`Self::announce`], for a request whose batch is sure to wait. An
+    /// announcement that is over, and that no batch has waited for, does not count.
+    pub fn announce_anew(&self) {
+        self.expected.lock().take_if(|(_, done)| done.is_cancelled());
+        self.announce();
+    }
+
     /// Completes when what was announced first has come. Until then further
     /// announcements cost next to nothing, as on a master that is not busy.
     pub async fn come(&self) {

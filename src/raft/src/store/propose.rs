@@ -149,6 +149,13 @@ impl Pending {
         let _ = self.answer.send(vec![attempt; self.txns.len()]);
     }
 
+    /// Whether the scheduler, a controller or the session server writes. They propose
+    /// several transactions in a row, such as a Pod's status and its Events, and the
+    /// first would leave alone. A client's lone write has nothing to wait for.
+    fn is_of_controller(&self) -> bool {
+        self.txns.iter().any(|(txn, _)| txn.actor_term.is_some())
+    }
+
     fn bytes(&self) -> usize {
         self.txns.iter().map(|(txn, _)| size_of(txn)).sum()
     }
@@ -188,7 +195,11 @@ impl Queue {
     fn push(&self, pending: Pending) -> Result<(), Refusal> {
         let count = u32::try_from(pending.txns.len()).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).try_acquire_many_owned(count).map_err(|_| Refusal::Overloaded)?;
-        self.company.announce();
+        if pending.is_of_controller() {
+            self.company.announce_anew();
+        } else {
+            self.company.announce();
+        }
         self.sender.send((pending, room)).map_err(|_| Refusal::ShuttingDown)
     }
 }
@@ -199,7 +210,8 @@ impl Arrivals {
         let (first, _) = self.receiver.recv().await?;
         // Not before: when nothing is to be written, all of it can be had.
         let room = pace.room(first.txns.len() + self.len()).await?;
-        if pace.wants_company(first.txns.len() + self.len()) {
+        let waiting = first.txns.len() + self.len();
+        if pace.wants_company(waiting) || (first.is_of_controller() && waiting < bounds.entry_txns) {
             self.company.come().await;
         }
         let batch = gather(first, self, bounds.entry_txns, bounds.entry_bytes);
@@ -602,6 +614,7 @@ async fn forward(core: &Core, leader: Option<MasterId>, waiting: Vec<Pending>, r
 #[cfg(test)]
 mod tests {
     use barque_store::RequestId;
+    use futures::FutureExt;
 
     use super::*;
 
@@ -663,6 +676,37 @@ mod tests {
         assert!(push(1).is_ok());
         let gathered = gather(first, &mut arrivals, 4, usize::MAX);
         assert_eq!((gathered.len(), arrivals.len()), (2, 1), "an entry is full with four");
+    }
+
+    /// Keeps out a log entry of its own for the first of a controller's writes.
+    #[tokio::test]
+    async fn what_a_controller_proposes_in_a_row_shares_an_entry() {
+        let bounds = Bounds::default();
+        let mut pace = Pace::new(Arc::new(Semaphore::new(bounds.entries_in_flight)), &bounds);
+        let (mut queue, mut arrivals) = Queue::new(8);
+        // Only the controller ends the wait, however slow this machine is.
+        queue.company = Arc::new(Company::within(Duration::from_mins(1)));
+        arrivals.company = Arc::clone(&queue.company);
+        let push = |actor_term| {
+            let txn = Txn { request_id: RequestId(1), actor_term, preconditions: Vec::new(), ops: Vec::new() };
+            assert!(attempt(&queue, vec![(txn, false)], Instant::now()).queued.is_ok());
+        };
+
+        push(None);
+        let alone = arrivals.next_batch(&mut pace, &bounds).now_or_never().flatten();
+        assert_eq!(alone.map(|(batch, _)| batch.len()), Some(1), "a client's write leaves at once");
+        // Time for the client's announcement to end; no batch has waited for it.
+        for _ in 0..4 {
+            tokio::task::yield_now().await;
+        }
+
+        push(Some(Term(1)));
+        let mut next = Box::pin(arrivals.next_batch(&mut pace, &bounds));
+        for _ in 0..3 {
+            assert!(next.as_mut().now_or_never().is_none(), "it did not wait");
+            push(Some(Term(1)));
+        }
+        assert_eq!(next.await.map(|(batch, _)| batch.len()), Some(4));
     }
 
     #[test]
