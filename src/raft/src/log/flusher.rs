@@ -301,13 +301,17 @@ impl Flusher {
             self.shared.synced(self.mark.next_index);
             // The disk may begin to hang here too.
             self.shared.write_began();
+            let has_moved = self.tail.mark() != self.mark;
             if let Err(error) = self.tail.write(self.mark) {
                 warn!(%error, "cannot write the log's tail marker");
             }
             self.shared.write_ended(false);
             barque_faults::reach(Place::LogMark);
-            // A full channel means that a sync is due anyway.
-            let _ = self.marker_dirty.try_send(());
+            // Noting the commit index leaves the mark as it is.
+            if has_moved {
+                // A full channel means that a sync is due anyway.
+                let _ = self.marker_dirty.try_send(());
+            }
         } else if let Err(error) = &result {
             self.failed.get_or_insert_with(|| error.to_string());
         }
