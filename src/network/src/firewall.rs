@@ -54,6 +54,8 @@ pub struct Firewall {
     generation: Generation,
     /// The generation if nobody else has changed any table since ours was verified.
     expected: Option<u32>,
+    /// How far this table's updates have raised the generation.
+    own_updates: u32,
     /// Whether other tables may have changed since [`Self::take_foreign_change`].
     foreign_change: bool,
     foreign_check_at: Instant,
@@ -81,6 +83,7 @@ impl Firewall {
             iptables_failures: 0,
             generation: Generation::open(),
             expected: None,
+            own_updates: 0,
             foreign_change: true,
             foreign_check_at: Instant::now(),
         };
@@ -215,10 +218,12 @@ impl Firewall {
             return true;
         }
         self.expected = self.expected.map(|generation| generation.wrapping_add(1));
-        nft::apply(&commands)
-            .await
-            .inspect_err(|error| warn!(%error, "nftables update failed; replacing the table"))
-            .is_ok()
+        if let Err(error) = nft::apply(&commands).await {
+            warn!(%error, "nftables update failed; replacing the table");
+            return false;
+        }
+        self.own_updates = self.own_updates.wrapping_add(1);
+        true
     }
 
     async fn replace(&mut self) -> Result<(), NetworkError> {
@@ -256,10 +261,15 @@ impl Firewall {
         Ok(())
     }
 
+    /// The generation without this table's updates, which cannot have changed iptables.
+    fn foreign_generation(&self) -> Option<u32> {
+        Some(self.generation.read()?.wrapping_sub(self.own_updates))
+    }
+
     /// Adds or restores the rules in iptables. Only lasting failure is an error, and
     /// only for the Pod network: Pods on a Docker network work without them.
     pub async fn open_iptables(&mut self) -> Result<(), NetworkError> {
-        let generation = self.generation.read();
+        let generation = self.foreign_generation();
         let mut result = self.iptables.ensure(generation).await;
         if self.reserved().iter().any(|range| range.addr().is_ipv6()) {
             result = result.and(self.ip6tables.ensure(generation).await);
@@ -288,5 +298,33 @@ pub(crate) async fn remove(cluster: &str) -> Result<(), NetworkError> {
         Ok(())
     } else {
         iptables::remove().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::pods;
+
+    /// Keeps out an `iptables -S` after each change of a Pod or a Service.
+    #[tokio::test]
+    async fn only_foreign_transactions_cause_a_listing_of_iptables() {
+        let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
+        if !barque_prerequisites::check(isolated && nft::check().await.is_ok(), "root and nftables") {
+            return;
+        }
+        let dns = ([169, 254, 32, 1].into(), "169.254.32.1:5353".parse().unwrap());
+        let mut firewall = Firewall::new("c", Site { node: "a".into(), zone: None, bridge: None, dns });
+        firewall.apply().await.unwrap();
+        let before = firewall.foreign_generation().unwrap();
+        for ranges in [["10.244.0.0/24", "fd44::/64"], ["10.244.1.0/24", "fd44:0:0:1::/64"]] {
+            firewall.put(pods::ranges_owner(), pods::ranges(&ranges.map(|range| range.parse().unwrap())));
+            firewall.apply().await.unwrap();
+            let table = firewall.list().await;
+            assert!(table.contains(ranges[0]) && listing::agrees(&table, &firewall.ruleset), "{table}");
+            assert_eq!(firewall.foreign_generation(), Some(before));
+        }
+        nft::apply("add table ip other\n").await.unwrap();
+        assert_ne!(firewall.foreign_generation(), Some(before));
     }
 }

@@ -5,7 +5,7 @@
 //! rules of the EndpointSlice controller. It does so at all times: once the slices
 //! have caught up there is nothing to correct, and traffic sees no switch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use barque_model::k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
 use crate::attachments;
-use crate::services::{Offer, Services};
+use crate::services::{Offer, ServiceName, Services};
 
 /// Label of the slices that follow Pods' statuses. Others may mean another address of a Pod.
 const MANAGED: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "endpointslice-controller.k8s.io");
@@ -54,7 +54,13 @@ pub struct LocalPods {
     path: PathBuf,
     /// By uid.
     pods: BTreeMap<String, LocalPod>,
-    unsaved: bool,
+    /// The Pods that have changed since the last write.
+    unsaved: BTreeSet<String>,
+    /// The Services of `input` that list a Pod, by its uid. Other nodes' Pods are included,
+    /// because a slice may list a Pod before its worker reports.
+    listed_by: BTreeMap<String, Vec<ServiceName>>,
+    /// The Services that list a Pod that has changed since [`Self::apply`].
+    outdated: BTreeSet<ServiceName>,
     input: Arc<Services>,
     output: Arc<Services>,
 }
@@ -65,7 +71,15 @@ impl LocalPods {
         let path = dir.join("pods.json");
         let stored = attachments::read(&path).inspect_err(|error| tracing::warn!(%error, "ignoring stored Pod states"));
         let pods = stored.ok().flatten().unwrap_or_default();
-        Self { path, pods, unsaved: false, input: Arc::default(), output: Arc::default() }
+        Self {
+            path,
+            pods,
+            unsaved: BTreeSet::new(),
+            listed_by: BTreeMap::new(),
+            outdated: BTreeSet::new(),
+            input: Arc::default(),
+            output: Arc::default(),
+        }
     }
 
     /// Takes in a Pod's status; returns whether its addresses or readiness changed.
@@ -74,30 +88,33 @@ impl LocalPods {
         let changed = self.pods.get(uid) != Some(&pod);
         if changed {
             self.pods.insert(uid.to_owned(), pod);
-            self.invalidate();
+            self.invalidate(uid);
         }
         changed
     }
 
     /// Forgets the Pods that are no longer assigned to the node.
     pub fn retain(&mut self, is_assigned: impl Fn(&str) -> bool) {
-        let before = self.pods.len();
-        self.pods.retain(|uid, _| is_assigned(uid));
-        if self.pods.len() != before {
-            self.invalidate();
+        let gone: Vec<String> = self.pods.keys().filter(|uid| !is_assigned(uid.as_str())).cloned().collect();
+        for uid in gone {
+            self.pods.remove(&uid);
+            self.invalidate(&uid);
         }
     }
 
-    fn invalidate(&mut self) {
-        (self.input, self.output) = Default::default();
-        self.unsaved = true;
+    fn invalidate(&mut self, uid: &str) {
+        self.outdated.extend(self.listed_by.get(uid).into_iter().flatten().cloned());
+        self.unsaved.insert(uid.to_owned());
     }
 
-    /// Stores the Pods' states if they have changed.
+    /// Stores the Pods' states if a Service lists one that has changed. Those of others correct nothing.
     pub fn save(&mut self) {
-        if std::mem::take(&mut self.unsaved)
-            && let Err(error) = attachments::write(&self.path, &self.pods)
-        {
+        if !self.unsaved.iter().any(|uid| self.listed_by.contains_key(uid)) {
+            self.unsaved.retain(|uid| self.pods.contains_key(uid));
+            return;
+        }
+        self.unsaved.clear();
+        if let Err(error) = attachments::write(&self.path, &self.pods) {
             tracing::warn!(%error, "cannot store Pod states");
         }
     }
@@ -107,11 +124,29 @@ impl LocalPods {
         let earlier = std::mem::replace(&mut self.input, Arc::clone(services));
         if !Arc::ptr_eq(&earlier, services) {
             for (name, offer) in services.changes_since(&earlier) {
-                let offer = offer.map(|offer| self.correct(offer));
-                Arc::make_mut(&mut self.output).set(name, offer);
+                self.index(name, earlier.shared(name), offer);
+                self.outdated.insert(Arc::clone(name));
             }
         }
+        for name in std::mem::take(&mut self.outdated) {
+            let offer = services.shared(&name).map(|offer| self.correct(offer));
+            Arc::make_mut(&mut self.output).set(&name, offer);
+        }
         Arc::clone(&self.output)
+    }
+
+    fn index(&mut self, name: &ServiceName, before: Option<&Arc<Offer>>, now: Option<&Arc<Offer>>) {
+        let (before, now) = (listed_pods(before), listed_pods(now));
+        for uid in before.difference(&now).copied() {
+            let Some(names) = self.listed_by.get_mut(uid) else { continue };
+            names.retain(|other| other != name);
+            if names.is_empty() {
+                self.listed_by.remove(uid);
+            }
+        }
+        for uid in now.difference(&before).copied() {
+            self.listed_by.entry(uid.to_owned()).or_default().push(Arc::clone(name));
+        }
     }
 
     fn correct(&self, offer: &Arc<Offer>) -> Arc<Offer> {
@@ -134,6 +169,13 @@ impl LocalPods {
     fn pod_of(&self, endpoint: &Endpoint) -> Option<&LocalPod> {
         self.pods.get(endpoint.target_ref.as_ref()?.uid.as_ref()?)
     }
+}
+
+/// The uids of the Pods whose endpoints may be corrected.
+fn listed_pods(offer: Option<&Arc<Offer>>) -> BTreeSet<&str> {
+    let slices = offer.into_iter().flat_map(|offer| &offer.slices).filter(|slice| is_managed(slice));
+    let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
+    endpoints.filter_map(|endpoint| endpoint.target_ref.as_ref()?.uid.as_deref()).collect()
 }
 
 fn is_managed(slice: &EndpointSlice) -> bool {
@@ -209,11 +251,30 @@ mod tests {
         assert!(local.apply(&all).changes_since(&all).is_empty());
     }
 
+    /// Keeps out a write, and a pass over all Services, for each status of each Pod.
+    #[test]
+    fn a_pod_that_no_service_lists_costs_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut local, all) = (LocalPods::open(dir.path()), services(json!({}), MANAGED.1, true, false));
+        let before = local.apply(&all);
+        local.set("job", &status("Running", &["10.0.0.9"], "True"));
+        assert!(Arc::ptr_eq(&before, &local.apply(&all)));
+        local.save();
+        local.retain(|_| false);
+        local.save();
+        assert!(!local.path.exists() && local.unsaved.is_empty());
+        local.apply(&Arc::default());
+        assert!(local.listed_by.is_empty());
+    }
+
     #[test]
     fn a_correction_outlasts_the_agent_but_not_the_pod() {
         let dir = tempfile::tempdir().unwrap();
         let (mut local, all) = (LocalPods::open(dir.path()), services(json!({}), MANAGED.1, true, false));
         local.set("own", &status("Running", &["10.0.0.7"], "True"));
+        local.save();
+        // The slice arrives after the status.
+        local.apply(&all);
         local.save();
         let mut restarted = LocalPods::open(dir.path());
         assert_eq!(ready(&mut restarted, &all), "10.0.0.7 10.0.1.2");

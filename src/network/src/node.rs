@@ -237,6 +237,10 @@ impl NodeNetwork {
         // The rules guard the tunnel, so they come first.
         let service_ranges = now.topology.rejected_ranges(&host);
         firewall.set_base(now.plan.as_deref().cloned(), service_ranges.clone());
+        // Pods that were attached before a switch to CNI or to a Docker network keep their addresses.
+        let allocates = (cni.is_none() && !docker_network) || self.lock_attachments().iter().any(|it| it.cni.is_none());
+        let own_ranges = now.plan.as_ref().filter(|_| allocates).map(|plan| pods::ranges(&plan.pod_cidrs));
+        firewall.put(pods::ranges_owner(), own_ranges.unwrap_or_default());
         firewall.verify().await?;
         let opened = firewall.open_iptables().await;
         routes::own_address(&netlink, self.tag, *site.dns.1.ip()).await?;
@@ -306,6 +310,7 @@ impl NodeNetwork {
         }
     }
 
+    /// Renders the policies and sandboxes that have changed.
     fn render_pods(&self, state: &mut State, inputs: Arc<Inputs>) {
         let attachments = self.lock_attachments();
         if Arc::ptr_eq(&inputs, &state.inputs) && attachments.iter().eq(state.sandboxes.iter().map(|it| &it.0)) {
@@ -313,24 +318,35 @@ impl NodeNetwork {
         }
         let owner = |policy: &Policy| Owner::Policy(policy.namespace.clone(), policy.name.clone());
         let lacks = |inputs: &Inputs, policy: &Arc<Policy>| !inputs.policies.iter().any(|it| Arc::ptr_eq(it, policy));
+        let mut has_same_policies = true;
         for gone in state.inputs.policies.iter().filter(|it| lacks(&inputs, it)) {
             state.firewall.put(owner(gone), Fragment::default());
+            has_same_policies = false;
         }
         for new in inputs.policies.iter().filter(|it| lacks(&state.inputs, it)) {
             state.firewall.put(owner(new), pods::policy(&self.config.site, new));
+            has_same_policies = false;
         }
 
         let selectors: Vec<_> = inputs.policies.iter().map(|it| (&**it, policy::subjects(&it.pod_selector))).collect();
-        let mut earlier: BTreeMap<String, Isolation> =
-            state.sandboxes.drain(..).map(|it| (it.0.sandbox, it.1)).collect();
+        let mut earlier: BTreeMap<String, (Attachment, Isolation)> =
+            state.sandboxes.drain(..).map(|it| (it.0.sandbox.clone(), it)).collect();
         for attachment in attachments.iter() {
+            let pod_in = |inputs: &Inputs| inputs.pods.get(&attachment.uid).map(Arc::as_ptr);
+            let has_same_inputs = has_same_policies && pod_in(&inputs) == pod_in(&state.inputs);
+            let before = match earlier.remove(&attachment.sandbox) {
+                Some(rendered) if has_same_inputs && rendered.0 == *attachment => {
+                    state.sandboxes.push(rendered);
+                    continue;
+                }
+                rendered => rendered.map(|(_, isolation)| isolation),
+            };
             let pod = inputs.pods.get(&attachment.uid).map(|pod| PodFacts::of(pod));
             let selecting = selectors.iter().filter(|(policy, selector)| {
                 policy.namespace == attachment.namespace
                     && pod.as_ref().is_some_and(|pod| policy::matches(selector, &pod.labels))
             });
             let policies: Vec<&Policy> = selecting.map(|it| it.0).collect();
-            let before = earlier.remove(&attachment.sandbox);
             let isolation = match pod {
                 _ if attachment.cni.is_some() => [false; 2],
                 Some(_) => pods::isolation(&policies),

@@ -56,6 +56,10 @@ impl Services {
         self.0.get(&(namespace.to_owned(), name.to_owned())).map(|offer| &**offer)
     }
 
+    pub(crate) fn shared(&self, name: &ServiceName) -> Option<&Arc<Offer>> {
+        self.0.get(name)
+    }
+
     /// The masters that the Service `default/kubernetes` lists.
     pub fn api_endpoints(&self) -> Vec<SocketAddr> {
         let mut found = Vec::new();

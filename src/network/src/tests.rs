@@ -10,12 +10,13 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::attachments::{Attachment, Attachments};
+use crate::attachments::{Attachment, Attachments, HostPort};
 use crate::balancer::{CONDITION, NODE_ADDRESSES, node_addresses_message};
 use crate::cni::CniOptions;
 use crate::kernel::nft;
-use crate::records::Backend;
-use crate::rules::{Fragment, Owner, Ruleset, Site, access, base, identifier, listing, proxies, services};
+use crate::policy::PodFacts;
+use crate::records::{Backend, Protocol};
+use crate::rules::{Fragment, Owner, Ruleset, Site, access, base, identifier, listing, pods, proxies, services};
 use crate::services::{Offer, Services};
 use crate::topology::{Host, Interface, Mesh, PeerRoute, Plan, Tag, Topology};
 
@@ -221,6 +222,18 @@ fn an_endpoint_change_touches_only_its_elements() {
          add element inet t cluster/addresses/ip/2 {\n  10.96.0.8 . tcp . 80 . 1 : 10.244.0.4 . 8080\n}\n\
          add element inet t cluster/addresses/ip6/2 {\n  fd96::8 . tcp . 80 . 1 : fd44::4 . 8080\n}\n"
     );
+}
+
+/// Keeps out a run of `nft` in the start and the end of every Pod.
+#[test]
+fn only_policies_and_host_ports_give_a_pod_rules() {
+    let has_rules = |host_ports: Vec<HostPort>, isolation: pods::Isolation| {
+        let attachment = Attachment { addresses: vec![[10, 244, 0, 2].into()], host_ports, ..Attachment::default() };
+        pods::sandbox(&attachment, &PodFacts::default(), &[], isolation) != Fragment::default()
+    };
+    assert!(!has_rules(Vec::new(), [false, false]));
+    assert!(has_rules(Vec::new(), [true, false]) && has_rules(Vec::new(), [false, true]));
+    assert!(has_rules(vec![HostPort { protocol: Protocol::Tcp, address: None, port: 80, target: 80 }], [false, false]));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::nat::Frontend;
-use super::{ACCEPT, Family, Fragment, MASQUERADE, Site, identifier};
+use super::{ACCEPT, Family, Fragment, MASQUERADE, OWN_PODS, Site, identifier};
 use crate::probe::PROBE_PORT;
 use crate::reachability::CLOSED_PORT;
 use crate::records::Protocol;
@@ -36,6 +36,7 @@ pub fn fragment(site: &Site, base: &Base) -> Fragment {
         out.map(&format!("all-ports/{ip}"), format!("type {address} : verdict"));
         out.set(&format!("hairpin/{ip}"), format!("type {address} . {address}"));
         out.set(&format!("pods/{ip}"), format!("type {address}"));
+        out.set(&format!("pod-cidrs/{ip}"), format!("type {address}\n  flags interval"));
         out.set(&format!("nodes/{ip}"), format!("type {address}"));
         out.set(&format!("api/{ip}"), format!("type {address} . inet_service"));
     }
@@ -207,8 +208,10 @@ fn filters(out: &mut Fragment, site: &Site, base: &Base) {
     // Like the tunnel, DNS, the API and probes pass a default-deny policy of the host's iptables.
     // It sees other nodes' Pods as those nodes, but this node's by their own addresses.
     let dns = format!("ip daddr {} meta l4proto {{ tcp, udp }} th dport {}", site.dns.1.ip(), site.dns.1.port());
-    input.push(format!("{dns} ip saddr @pods/ip {pass}"));
-    input.extend(both(|ip| format!("{ip} daddr . tcp dport @api/{ip} {ip} saddr @pods/{ip} {pass}")));
+    for pods in OWN_PODS {
+        input.push(format!("{dns} ip saddr @{pods}/ip {pass}"));
+        input.extend(both(|ip| format!("{ip} daddr . tcp dport @api/{ip} {ip} saddr @{pods}/{ip} {pass}")));
+    }
     for own in base.plan.iter().flat_map(|plan| &plan.pod_cidrs).map(gateway).filter(IpAddr::is_ipv4) {
         input.extend([PROBE_PORT, CLOSED_PORT].map(|port| format!("ip daddr {own} tcp dport {port} {pass}")));
     }

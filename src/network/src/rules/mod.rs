@@ -28,6 +28,9 @@ const MASQUERADE: u32 = 0x4000;
 pub(crate) const ACCEPT: u32 = 0x1000;
 /// In [`UdpTargets`], the port of an address that forwards all of them, and of its targets.
 pub(crate) const ANY_PORT: u16 = 0;
+/// The sets that match this node's Pods: the ranges from which it allocates, and the
+/// addresses that a CNI plugin chose.
+const OWN_PODS: [&str; 2] = ["pod-cidrs", "pods"];
 /// Longest part of an nftables name that is taken from an object, which is also the
 /// longest comment.
 const MAX_NAME: usize = 127;

@@ -6,8 +6,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use ipnet::IpNet;
+
 use super::nat::Frontend;
-use super::{Family, Fragment, Site, identifier, proxies};
+use super::{Family, Fragment, Owner, Site, identifier, proxies};
 use crate::attachments::Attachment;
 use crate::policy::{DNS_PORTS, PodFacts};
 use crate::records::{Policy, Rule};
@@ -50,7 +52,7 @@ pub fn policy(site: &Site, policy: &Policy) -> Fragment {
                 out.member(&format!("{name}/peers/{}", Family::of(*address)), address.to_string());
             }
             for (number, block) in rule.blocks.iter().enumerate() {
-                let matching = |range: &ipnet::IpNet| format!("{} {peer} {range}", Family::of(range.addr()));
+                let matching = |range: &IpNet| format!("{} {peer} {range}", Family::of(range.addr()));
                 let mut then = verdict.clone();
                 if !block.except.is_empty() {
                     let exceptions = block.except.iter().map(|except| format!("{} return", matching(except)));
@@ -100,13 +102,29 @@ fn dns<'a>(site: &Site, rule: &'a Rule) -> impl Iterator<Item = String> + use<'a
     allowed.map(move |(protocol, _)| format!("ip daddr {} {protocol} dport {} accept", server.ip(), server.port()))
 }
 
-/// The fragment of a sandbox that `policies` select.
+/// The owner of the fragment [`ranges`]. No sandbox's id has a space.
+pub(crate) fn ranges_owner() -> Owner {
+    Owner::Sandbox("pod ranges".to_owned())
+}
+
+/// Counts every address of these ranges as one of the node's Pods, so that a new Pod needs no rule for that.
+pub(crate) fn ranges(ranges: &[IpNet]) -> Fragment {
+    let mut out = Fragment::default();
+    for range in ranges {
+        out.member(&format!("pod-cidrs/{}", Family::of(range.addr())), range.trunc().to_string());
+    }
+    out
+}
+
+/// The fragment of a sandbox that `policies` select. It is empty for most, whose start then runs no `nft`.
 pub fn sandbox(attachment: &Attachment, pod: &PodFacts, policies: &[&Policy], isolation: Isolation) -> Fragment {
     let mut out = Fragment::default();
     let comment = identifier(&format!("{}/{}", attachment.namespace, attachment.name));
     let addresses = || attachment.addresses.iter().map(|address| (Family::of(*address), *address));
     for (ip, address) in addresses() {
-        out.member(&format!("pods/{ip}"), address.to_string());
+        if attachment.cni.is_some() {
+            out.member(&format!("pods/{ip}"), address.to_string());
+        }
         host_ports(&mut out, attachment, address, &comment);
         proxies::enroll(&mut out, &pod.labels, address);
     }

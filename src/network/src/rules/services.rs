@@ -8,7 +8,7 @@ use barque_model::k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use ipnet::IpNet;
 
 use super::nat::{Affinity, Frontend};
-use super::{Family, Fragment, MASQUERADE, Site, identifier};
+use super::{Family, Fragment, MASQUERADE, OWN_PODS, Site, identifier};
 use crate::balancer::{granted_ports, withdrawn_addresses};
 use crate::dead_peers::DeadPeers;
 use crate::endpoints::{select, select_hosts};
@@ -144,11 +144,10 @@ impl Service<'_> {
             let mut chain = if is_local(&spec.external_traffic_policy) {
                 // The policy is for clients outside the cluster. The node and its
                 // Pods reach every endpoint, as they would through the balancer.
-                let mut rules = vec![
-                    format!("{family} saddr @pods/{family} goto {anywhere}"),
-                    "jump mark-node-clients".to_owned(),
-                    format!("meta mark and {MASQUERADE:#x} != 0 goto {anywhere}"),
-                ];
+                let mut rules =
+                    OWN_PODS.map(|pods| format!("{family} saddr @{pods}/{family} goto {anywhere}")).to_vec();
+                rules.push("jump mark-node-clients".to_owned());
+                rules.push(format!("meta mark and {MASQUERADE:#x} != 0 goto {anywhere}"));
                 rules.extend(balance(out, frontend, true).map(|local| format!("goto {local}")));
                 shared_chain(out, "external-local", &rules)
             } else {
