@@ -26,6 +26,9 @@ const CALL: [&str; 6] = [
 /// Runs a command line, and returns its error output if it fails.
 pub(crate) type Run = Box<dyn Fn(&[&str]) -> Result<(), String> + Send + Sync>;
 
+/// A name, a D-Bus type and a value.
+type Property = [String; 3];
+
 /// The system's service manager.
 pub(crate) struct Systemd {
     pub(crate) client: Run,
@@ -48,46 +51,26 @@ impl Systemd {
         drop_ins::install(&self.runtime, root, || self.run(root, &["systemctl", "--no-ask-password", "daemon-reload"]))
     }
 
-    /// Starts a slice, and waits until it is active.
-    pub(crate) fn start(&self, group: &Group) -> Result<(), Error> {
-        // The property takes effect only at the next reload; until then the drop-ins do its work.
-        let start = [
-            "StartTransientUnit",
-            "ssa(sv)a(sa(sv))",
-            group.name(),
-            "replace",
-            "1",
-            "DefaultDependencies",
-            "b",
-            "false",
-            "0",
-        ];
-        match self.run(group, &[&CALL[..], &start[..]].concat()) {
-            // UnitExists, whose wording differs between versions.
-            Err(Error::Systemd { message, .. }) if message.contains("already") => {}
-            other => other?,
+    /// Starts a slice with its limits. It need not be active on return: a container's scope requires
+    /// its slice and is ordered after it (systemd.resource-control(5)).
+    pub(crate) fn start(&self, group: &Group, resources: Resources) -> Result<(), Error> {
+        let mut properties = properties(group.version(), resources);
+        // This one takes effect only at the next reload; until then the drop-ins do its work.
+        properties.push(["DefaultDependencies", "b", "false"].map(str::to_owned));
+        let method = ["StartTransientUnit", "ssa(sv)a(sa(sv))", group.name(), "replace"];
+        match self.call(group, &method, &properties, &["0"]) {
+            // UnitExists, whose wording differs between versions. Before 252, a drop-in is enough for it.
+            Err(Error::Systemd { message, .. }) if message.contains("already") => {
+                self.run(group, &["systemctl", "--no-ask-password", "start", group.name()])?;
+                self.set(group, resources)
+            }
+            other => other,
         }
-        self.run(group, &["systemctl", "--no-ask-password", "start", group.name()])
     }
 
     pub(crate) fn set(&self, group: &Group, resources: Resources) -> Result<(), Error> {
-        let (weight, memory, accounting): (_, _, &[&str]) = match group.version() {
-            Version::V1 => ("CPUShares", "MemoryLimit", &["CPUAccounting", "MemoryAccounting", "TasksAccounting"]),
-            Version::V2 => ("CPUWeight", "MemoryMax", &["MemoryAccounting", "TasksAccounting"]),
-        };
-        let numbers = [
-            (weight, Some(resources.weight(group.version()))),
-            ("CPUQuotaPerSecUSec", resources.cpu_quota.map(|quota| quota * (1_000_000 / CPU_PERIOD))),
-            (memory, resources.memory),
-            ("TasksMax", resources.pids),
-        ]
-        .map(|(name, value)| (name, value.unwrap_or(u64::MAX).to_string()));
-        let count = (accounting.len() + numbers.len()).to_string();
-        let mut line = CALL.to_vec();
-        line.extend(["SetUnitProperties", "sba(sv)", group.name(), "true", count.as_str()]);
-        line.extend(accounting.iter().flat_map(|name| [*name, "b", "true"]));
-        line.extend(numbers.iter().flat_map(|(name, value)| [*name, "t", value.as_str()]));
-        self.run(group, &line)
+        let method = ["SetUnitProperties", "sba(sv)", group.name(), "true"];
+        self.call(group, &method, &properties(group.version(), resources), &[])
     }
 
     /// Sets a slice's swap limit to zero; cgroup v2 only.
@@ -102,7 +85,33 @@ impl Systemd {
         drop_ins::remove_properties(&self.runtime, group)
     }
 
+    /// Calls a method whose arguments include an array of properties.
+    fn call(&self, group: &Group, before: &[&str], properties: &[Property], after: &[&str]) -> Result<(), Error> {
+        let count = properties.len().to_string();
+        let mut line: Vec<&str> = CALL.to_vec();
+        line.extend_from_slice(before);
+        line.push(&count);
+        line.extend(properties.iter().flatten().map(String::as_str));
+        line.extend_from_slice(after);
+        self.run(group, &line)
+    }
+
     fn run(&self, group: &Group, line: &[&str]) -> Result<(), Error> {
         (self.client)(line).map_err(|message| Error::Systemd { unit: group.name().to_owned(), message })
     }
+}
+
+fn properties(version: Version, resources: Resources) -> Vec<Property> {
+    let (weight, memory, accounting): (_, _, &[&str]) = match version {
+        Version::V1 => ("CPUShares", "MemoryLimit", &["CPUAccounting", "MemoryAccounting", "TasksAccounting"]),
+        Version::V2 => ("CPUWeight", "MemoryMax", &["MemoryAccounting", "TasksAccounting"]),
+    };
+    let numbers = [
+        (weight, Some(resources.weight(version))),
+        ("CPUQuotaPerSecUSec", resources.cpu_quota.map(|quota| quota * (1_000_000 / CPU_PERIOD))),
+        (memory, resources.memory),
+        ("TasksMax", resources.pids),
+    ]
+    .map(|(name, value)| [name.to_owned(), "t".to_owned(), value.unwrap_or(u64::MAX).to_string()]);
+    accounting.iter().map(|name| [*name, "b", "true"].map(str::to_owned)).chain(numbers).collect()
 }

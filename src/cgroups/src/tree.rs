@@ -13,11 +13,12 @@
 mod tests;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::File;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::layout::is_name;
 use crate::systemd::{QUOTA_STEP, Systemd};
@@ -33,15 +34,24 @@ pub struct Tree {
     root: Group,
     allocatable: Resources,
     /// Pod cgroups in use, by path.
-    pods: Mutex<BTreeMap<String, Weak<PodCgroup>>>,
-    /// Held while cgroups are created or removed.
+    pods: Mutex<BTreeMap<String, Weak<Slot>>>,
+    /// The locked root directory. Changes of cgroups share it; the tree's set-up and removal exclude them.
+    /// It is taken before any other lock.
+    lock: RwLock<Option<File>>,
     state: Mutex<State>,
+}
+
+/// What those who use one Pod's cgroup share.
+#[derive(Default)]
+struct Slot {
+    /// Held while the cgroup is changed or removed.
+    changing: Mutex<()>,
+    /// Its part of the Burstable class's CPU request.
+    burstable: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
-    /// The locked root directory.
-    lock: Option<File>,
     /// Whether the root has its memory limit.
     enforced: bool,
     /// Whether a system shutdown leaves the tree to the agent.
@@ -73,9 +83,17 @@ impl Tree {
         allocatable: Resources,
     ) -> Result<Arc<Self>, Error> {
         let root = driver.child(parent, &format!("{ROOT_PREFIX}{id:08x}"));
-        let tree = Self { driver, systemd, root, allocatable, pods: Mutex::default(), state: Mutex::default() };
+        let tree = Self {
+            driver,
+            systemd,
+            root,
+            allocatable,
+            pods: Mutex::default(),
+            lock: RwLock::default(),
+            state: Mutex::default(),
+        };
         // Until it is locked, another agent may take the root for abandoned and remove it.
-        let prepare = || tree.prepare(&mut tree.state.lock());
+        let prepare = || tree.prepare().map(drop);
         prepare().or_else(|_| prepare())?;
         Ok(Arc::new(tree))
     }
@@ -97,22 +115,19 @@ impl Tree {
     pub fn claim(self: &Arc<Self>, qos: Qos, uid: &str) -> Result<Arc<PodCgroup>, Error> {
         let group = self.locate(qos, uid)?;
         let mut pods = self.pods.lock();
-        let slot = pods.entry(group.path().to_owned()).or_default();
-        let pod = slot.upgrade().unwrap_or_else(|| {
-            Arc::new(PodCgroup { tree: Arc::clone(self), group, qos, cpu_request: AtomicU64::new(0) })
-        });
-        *slot = Arc::downgrade(&pod);
-        Ok(pod)
+        let entry = pods.entry(group.path().to_owned()).or_default();
+        let slot = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&slot);
+        Ok(Arc::new(PodCgroup { tree: Arc::clone(self), group, qos, slot }))
     }
 
     /// Gives the Burstable class the weight of its Pods, and retries what could not be set up, such as
     /// a root limit that was below usage.
     pub fn balance(&self) -> Result<(), Error> {
+        let _prepared = self.prepare()?;
         let mut state = self.state.lock();
-        self.prepare(&mut state)?;
-        let pods: Vec<_> = self.pods.lock().values().filter_map(Weak::upgrade).collect();
-        let requests =
-            pods.iter().filter(|pod| pod.qos == Qos::Burstable).map(|pod| pod.cpu_request.load(Ordering::Relaxed));
+        let slots: Vec<_> = self.pods.lock().values().filter_map(Weak::upgrade).collect();
+        let requests = slots.iter().map(|slot| slot.burstable.load(Ordering::Relaxed));
         let cpu_request = requests.fold(0, u64::saturating_add);
         if state.burstable != Some(cpu_request) {
             self.set(&self.class(Qos::Burstable), Resources { cpu_request, ..Resources::default() })?;
@@ -134,9 +149,15 @@ impl Tree {
         let (mut populated, mut result) = (0, Ok(()));
         for qos in [Qos::Guaranteed, Qos::Burstable, Qos::BestEffort] {
             for group in self.driver.children(&self.class(qos), POD_PREFIX) {
-                let _state = self.state.lock();
-                if self.pods.lock().contains_key(group.path()) {
-                    continue;
+                // A Pod that claims the cgroup from here on waits for its removal, and creates it again.
+                let _tree = self.lock.read();
+                let slot = Arc::new(Slot::default());
+                let _changing = slot.changing.lock();
+                match self.pods.lock().entry(group.path().to_owned()) {
+                    Entry::Occupied(_) => continue,
+                    Entry::Vacant(entry) => {
+                        entry.insert(Arc::downgrade(&slot));
+                    }
                 }
                 if group.is_populated() {
                     populated += 1;
@@ -150,9 +171,9 @@ impl Tree {
 
     /// Unlocks the tree, and removes it unless containers run in it.
     pub fn close(&self) -> Result<(), Error> {
-        let mut state = self.state.lock();
+        let mut held = self.lock.write();
         // Closing is not enough: a child process shares the descriptor until it executes.
-        if let Some(lock) = std::mem::take(&mut *state).lock {
+        if let Some(lock) = held.take() {
             lock.unlock().map_err(Error::file(self.root.path()))?;
         }
         remove_if_abandoned(self.driver, &self.systemd, &self.root)
@@ -167,15 +188,28 @@ impl Tree {
     }
 
     /// Sets up the root and the classes, again if somebody removed them.
-    fn prepare(&self, state: &mut State) -> Result<(), Error> {
-        let classes = [Qos::Burstable, Qos::BestEffort].map(|qos| self.class(qos));
-        if state.lock.is_some() && classes.iter().all(Group::exists) {
-            return Ok(());
+    fn prepare(&self) -> Result<RwLockReadGuard<'_, Option<File>>, Error> {
+        let has_classes = || [Qos::Burstable, Qos::BestEffort].into_iter().all(|qos| self.class(qos).exists());
+        let held = self.lock.read();
+        if held.is_some() && has_classes() {
+            return Ok(held);
         }
+        drop(held);
+        let mut held = self.lock.write();
+        if held.is_none() || !has_classes() {
+            // It stays `None` after a failure.
+            drop(held.take());
+            *held = Some(self.set_up(&mut self.state.lock())?);
+        }
+        Ok(RwLockWriteGuard::downgrade(held))
+    }
+
+    /// Returns the locked root directory.
+    fn set_up(&self, state: &mut State) -> Result<File, Error> {
         *state = State::default();
         // Limits must not depend on this. `balance` retries it and returns the error.
         state.exempt = self.exempt_from_shutdown().is_ok();
-        self.create(&self.root)?;
+        self.create(&self.root, self.allocatable)?;
         let lock = open_directory(&self.root)?;
         // Any user can hold this lock, so limits must not depend on getting it.
         let _ = lock.try_lock_shared();
@@ -185,10 +219,9 @@ impl Tree {
             Err(error) => return Err(error),
         }
         state.swap_disabled = self.disable_swap().is_ok();
-        classes.iter().try_for_each(|class| self.create(class))?;
+        self.create(&self.class(Qos::Burstable), Resources::default())?;
         self.set(&self.class(Qos::BestEffort), Resources::default())?;
-        state.lock = Some(lock);
-        Ok(())
+        Ok(lock)
     }
 
     fn exempt_from_shutdown(&self) -> Result<(), Error> {
@@ -211,13 +244,12 @@ impl Tree {
         self.root.write("memory.swap.max", "0").and(property)
     }
 
-    fn create(&self, group: &Group) -> Result<(), Error> {
-        if self.driver == Driver::Systemd && !group.exists() {
-            self.systemd.start(group)?;
-        }
-        group.create()
+    /// As [`Self::set`], but a cgroup that exists keeps its limits.
+    fn create(&self, group: &Group, resources: Resources) -> Result<(), Error> {
+        if group.exists() { group.create() } else { self.set(group, resources) }
     }
 
+    /// Creates a cgroup if it is missing, and sets its limits.
     fn set(&self, group: &Group, mut resources: Resources) -> Result<(), Error> {
         // v2 would accept such a limit, and kill until it holds.
         if let Some(limit) = resources.memory.filter(|limit| group.memory_limit().is_none_or(|old| *limit < old))
@@ -228,10 +260,14 @@ impl Tree {
         if self.driver == Driver::Systemd {
             // Containers' quotas are rounded up too, and on v1 may not exceed their parent's.
             resources.cpu_quota = resources.cpu_quota.map(|quota| quota.next_multiple_of(QUOTA_STEP));
-            self.systemd.set(group, resources)?;
-            // systemd applies properties later and only logs failures, so the files are written as well.
-            group.create()?;
+            if group.exists() {
+                self.systemd.set(group, resources)?;
+            } else {
+                self.systemd.start(group, resources)?;
+            }
         }
+        // systemd applies properties later and only logs failures, so the files are written with either driver.
+        group.create()?;
         resources.files(group.version()).iter().try_for_each(|(file, value)| group.write(file, value))
     }
 }
@@ -241,7 +277,7 @@ pub struct PodCgroup {
     tree: Arc<Tree>,
     group: Group,
     qos: Qos,
-    cpu_request: AtomicU64,
+    slot: Arc<Slot>,
 }
 
 impl PodCgroup {
@@ -253,12 +289,13 @@ impl PodCgroup {
         }
     }
 
-    /// Creates the cgroup if it is missing, and sets its limits.
+    /// Creates the cgroup if it is missing, and sets its limits. It does not wait for other Pods.
     pub fn apply(&self, resources: Resources) -> Result<(), Error> {
-        let mut state = self.tree.state.lock();
-        self.tree.prepare(&mut state)?;
-        self.tree.create(&self.group)?;
-        self.cpu_request.store(resources.cpu_request, Ordering::Relaxed);
+        let _prepared = self.tree.prepare()?;
+        let _changing = self.slot.changing.lock();
+        if self.qos == Qos::Burstable {
+            self.slot.burstable.store(resources.cpu_request, Ordering::Relaxed);
+        }
         self.tree.set(&self.group, resources)
     }
 

@@ -1,12 +1,14 @@
 //! The node's cgroups: set-up at the agent's start, upkeep, and what the engine can enforce.
 
 use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_cgroups::{Driver, Group, Hierarchy, PodCgroup, Qos, Resources, Tree};
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::DockerRuntime;
 use super::dockerd::Dockerd;
@@ -37,6 +39,8 @@ pub(super) struct NodeCgroups {
     tree: OnceLock<Arc<Tree>>,
     support: OnceLock<Support>,
     changed: Notify,
+    /// Whether a cgroup may have been released since the last sweep.
+    released: AtomicBool,
     /// Which cgroups the OOM killer has hit.
     pub oom_log: OomLog,
 }
@@ -93,18 +97,25 @@ impl NodeCgroups {
         self.support.get().copied().unwrap_or_default()
     }
 
-    /// Schedules upkeep after a Pod's cgroup was changed or released.
+    /// Schedules upkeep after a Pod's cgroup was released.
     pub fn changed(&self) {
+        self.released.store(true, Ordering::Relaxed);
+        self.changed.notify_one();
+    }
+
+    /// Schedules an update of the weights. Unlike [`Self::changed`], it causes no scan of all cgroups.
+    pub fn resized(&self) {
         self.changed.notify_one();
     }
 
     async fn keep_up(&self, tree: &Arc<Tree>) {
-        let mut pause = SWEEP_RETRY;
+        let mut sweep_at = Instant::now() + SWEEP_RETRY;
         loop {
-            let _ = tokio::time::timeout(pause, self.changed.notified()).await;
+            let _ = tokio::time::timeout_at(sweep_at, self.changed.notified()).await;
             tokio::time::sleep(UPKEEP_DELAY).await;
+            let sweeps = self.released.swap(false, Ordering::Relaxed) || Instant::now() >= sweep_at;
             let tree = Arc::clone(tree);
-            pause = match blocking(move || tree.balance().and(tree.sweep())).await {
+            let pause = match blocking(move || tree.balance().and(if sweeps { tree.sweep() } else { Ok(0) })).await {
                 Ok(0) => UPKEEP_PERIOD,
                 Ok(_) => SWEEP_RETRY,
                 Err(error) => {
@@ -112,6 +123,9 @@ impl NodeCgroups {
                     UPKEEP_PERIOD
                 }
             };
+            if sweeps {
+                sweep_at = Instant::now() + pause;
+            }
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Both versions and both drivers, against ordinary directories and a recording of systemd's clients.
 
 use std::fs;
+use std::sync::mpsc;
+use std::time::Duration;
 
 use super::*;
 
@@ -32,6 +34,13 @@ impl Machine {
 
     fn open(&self, driver: Driver, parent: &str) -> Result<Arc<Tree>, Error> {
         Tree::with(self.systemd(), &driver.parent(&self.hierarchy, parent)?, driver, 1, NODE)
+    }
+
+    /// With the systemd driver, whose calls `respond` gets too.
+    fn open_with(&self, respond: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) -> Arc<Tree> {
+        let Systemd { client: record, runtime } = self.systemd();
+        let client: crate::systemd::Run = Box::new(move |line| record(line).and(respond(&line.join(" "))));
+        Tree::with(Systemd { client, runtime }, &self.hierarchy.group("/"), Driver::Systemd, 1, NODE).unwrap()
     }
 
     fn systemd(&self) -> Systemd {
@@ -115,21 +124,67 @@ fn v2_enables_controllers_from_the_top() {
 
 #[test]
 fn systemd_gets_transient_slices_with_the_same_limits() {
-    for (version, count, weight, memory) in [
-        (Version::V1, "7 CPUAccounting b true", "CPUShares t 1024", "MemoryLimit"),
-        (Version::V2, "6", "CPUWeight t 39", "MemoryMax"),
+    for (version, count, cpu, weight, memory) in [
+        (Version::V1, 7, "CPUAccounting b true ", "CPUShares t 1024", "MemoryLimit"),
+        (Version::V2, 6, "", "CPUWeight t 39", "MemoryMax"),
     ] {
         let machine = Machine::new(version);
-        let pod = start(&machine.open(Driver::Systemd, "x-y.slice").unwrap(), Qos::Guaranteed, "a-b");
+        let tree = machine.open(Driver::Systemd, "x-y.slice").unwrap();
+        machine.calls.lock().clear();
+        let pod = start(&tree, Qos::Guaranteed, "a-b");
         let unit = "x-y-kubepods_00000001-poda_b.slice";
         assert_eq!(pod.parent(), unit);
         assert_eq!(pod.group.path(), format!("/x.slice/x-y.slice/x-y-kubepods_00000001.slice/{unit}"));
         assert_eq!(pod.group.memory_limit(), Some(4096));
-        assert!(machine.called(&format!("ssa(sv)a(sa(sv)) {unit} replace 1 DefaultDependencies b false 0")));
-        assert!(machine.called(&format!(
-            "SetUnitProperties sba(sv) {unit} true {count} MemoryAccounting b true TasksAccounting b true \
+        let limits = format!(
+            "{cpu}MemoryAccounting b true TasksAccounting b true \
              {weight} CPUQuotaPerSecUSec t 130000 {memory} t 4096 TasksMax t 50"
-        )));
+        );
+        assert!(machine.called(&format!("{unit} replace {} {limits} DefaultDependencies b false 0", count + 1)));
+        assert_eq!(machine.calls.lock().len(), 1, "a start is one call");
+        pod.apply(POD).unwrap();
+        assert!(machine.called(&format!("SetUnitProperties sba(sv) {unit} true {count} {limits}")));
+    }
+}
+
+#[test]
+fn a_slice_that_cannot_be_transient_gets_its_limits() {
+    let machine = Machine::new(Version::V2);
+    let tree = machine.open_with(|line| {
+        if line.contains("StartTransientUnit") { Err("Unit already exists.".to_owned()) } else { Ok(()) }
+    });
+    machine.calls.lock().clear();
+    start(&tree, Qos::Guaranteed, "a");
+    assert!(machine.called("start kubepods_00000001-poda.slice") && machine.called("TasksMax t 50"));
+}
+
+/// Keeps out a lock that is held for all Pods while systemd works for one.
+#[test]
+fn a_start_waits_for_no_other_call_to_systemd() {
+    const DEADLINE: Duration = Duration::from_secs(30);
+    let others: [(&str, fn(&Arc<Tree>)); 3] = [
+        ("podslow.slice replace", |tree| drop(start(tree, Qos::Burstable, "slow"))),
+        ("burstable.slice true", |tree| tree.balance().unwrap()),
+        ("stop kubepods_00000001-podstale.slice", |tree| assert_eq!(tree.sweep().unwrap(), 0)),
+    ];
+    for (call, other) in others {
+        let machine = Machine::new(Version::V1);
+        let ((enter, entered), (release, released)) = (mpsc::channel(), mpsc::channel());
+        let released = Mutex::new(released);
+        let tree = machine.open_with(move |line| {
+            if line.contains(call) {
+                enter.send(()).unwrap();
+                assert_eq!(released.lock().recv_timeout(DEADLINE), Ok(()), "the start waited for {call}");
+            }
+            Ok(())
+        });
+        machine.mkdir("memory/kubepods_00000001.slice/kubepods_00000001-podstale.slice");
+        std::thread::scope(|scope| {
+            scope.spawn(|| other(&tree));
+            entered.recv_timeout(DEADLINE).unwrap();
+            start(&tree, Qos::Burstable, "quick");
+            release.send(()).unwrap();
+        });
     }
 }
 
@@ -309,7 +364,7 @@ fn a_process_is_found_below_the_mount_point() {
 fn closing_unlocks_an_inherited_descriptor() {
     let machine = Machine::new(Version::V2);
     let tree = machine.open(Driver::Cgroupfs, "/").unwrap();
-    let _inherited = tree.state.lock().lock.as_ref().unwrap().try_clone().unwrap();
+    let _inherited = tree.lock.read().as_ref().unwrap().try_clone().unwrap();
     tree.close().unwrap();
     open_directory(tree.root()).unwrap().try_lock().unwrap();
 }

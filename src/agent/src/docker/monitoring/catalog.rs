@@ -137,11 +137,21 @@ impl Catalog {
         let resync = Instant::now() + RESYNC_PERIOD;
         while let Ok(event) = timeout_at(resync, events.next()).await {
             let event = event.ok_or_else(|| std::io::Error::other("the event stream ended"))??;
-            if let Some(id) = event.actor.and_then(|actor| actor.id) {
+            let Some(id) = event.actor.and_then(|actor| actor.id) else { continue };
+            if event.action.as_deref() == Some("destroy") {
+                self.forget(&id).await;
+            } else {
                 self.refresh(engine, id, hierarchy).await?;
             }
         }
         Ok(())
+    }
+
+    async fn forget(&self, id: &str) {
+        let removed = self.entries.lock().remove(id);
+        if let Some((links, _)) = removed.and_then(|entry| entry.links.clone()) {
+            blocking(move || links.remove()).await;
+        }
     }
 
     async fn refresh(&self, engine: &Engine, id: String, hierarchy: Option<&Hierarchy>) -> Result<(), Error> {
@@ -153,10 +163,7 @@ impl Catalog {
             Err(error) => return Err(error),
         };
         let Some(entry) = entry else {
-            let removed = self.entries.lock().remove(&id);
-            if let Some((links, _)) = removed.and_then(|entry| entry.links.clone()) {
-                blocking(move || links.remove()).await;
-            }
+            self.forget(&id).await;
             return Ok(());
         };
         if let Some((links, log)) = entry.links.clone() {

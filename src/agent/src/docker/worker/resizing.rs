@@ -115,7 +115,7 @@ impl Worker {
     ) -> Result<(), String> {
         let Some(cgroup) = self.resources.cgroup.clone() else { return Ok(()) };
         blocking(move || how(&cgroup, wanted)).await?;
-        self.shared.cgroups.changed();
+        self.shared.cgroups.resized();
         Ok(())
     }
 
