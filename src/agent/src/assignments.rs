@@ -26,7 +26,7 @@ use crate::services::Services;
 const MAX_OBJECTS: usize = 100_000;
 
 /// Storage name of Pods.
-const PODS: &str = "pods";
+pub(crate) const PODS: &str = "pods";
 /// Storage name of RuntimeClasses.
 const RUNTIME_CLASSES: &str = "runtimeclasses.node.k8s.io";
 /// Storage name of EndpointSlices.
@@ -160,6 +160,22 @@ impl Assignments {
         Ok(touched)
     }
 
+    /// Divides a change that is about to be applied into its Pods, as in [`Touched::Pods`], and its
+    /// EndpointSlices. `None` if it has other objects, which may concern every Pod.
+    pub(crate) fn pods_and_slices(&self, places: &[Key]) -> Option<(BTreeMap<Key, Option<String>>, Vec<Key>)> {
+        let (mut pods, mut slices) = (BTreeMap::new(), Vec::new());
+        for place in places {
+            if place.resource == PODS {
+                pods.insert(place.clone(), self.objects.get(place).map(|held| held.uid.clone()));
+            } else if place.resource == SLICES {
+                slices.push(place.clone());
+            } else {
+                return None;
+            }
+        }
+        Some((pods, slices))
+    }
+
     /// The fingerprints of all objects, one after the other.
     pub fn fingerprints(&self) -> Vec<u8> {
         self.objects.iter().flat_map(|(key, held)| fingerprint_of(key, held)).collect()
@@ -208,11 +224,10 @@ impl Assignments {
     }
 }
 
-/// The places that an assignment changes, if they are all EndpointSlices.
-pub(crate) fn only_slices(assignment: &Assignment) -> Option<Vec<Key>> {
+/// The places that an assignment changes; `None` for a complete one.
+pub(crate) fn places_of(assignment: &Assignment) -> Option<Vec<Key>> {
     let named = assignment.removals.iter().chain(assignment.upserts.iter().filter_map(|object| object.r#ref.as_ref()));
-    let places = named.map(|reference| (reference.resource == SLICES).then(|| key(reference.clone())));
-    if assignment.complete { None } else { places.collect() }
+    (!assignment.complete).then(|| named.cloned().map(key).collect())
 }
 
 fn fingerprint_of(key: &Key, held: &Held) -> Fingerprint {
@@ -319,6 +334,10 @@ impl Views {
     /// Follows a change of these EndpointSlices without looking at other objects;
     /// false if one cannot be decoded, which [`Self::refresh`] reports.
     pub(crate) fn refresh_slices(&mut self, assignments: &Assignments, places: Vec<Key>) -> bool {
+        if places.is_empty() {
+            // Another `Arc` would announce a change.
+            return true;
+        }
         let services = Arc::make_mut(&mut self.services);
         for place in places {
             let new =

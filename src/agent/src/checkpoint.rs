@@ -2,13 +2,15 @@
 //! restarts. Its types are apart from the model, so that the format changes only
 //! on purpose; see `docs/internals/packaging.md`.
 
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::OpenOptions;
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::pods::interruption::Interruptions;
 use crate::pods::model::*;
 
 const FILE: &str = "checkpoint.json";
@@ -29,6 +31,9 @@ pub struct Checkpoint {
     unhealthy: Vec<String>,
     /// Service account tokens, encrypted.
     pub tokens: Option<String>,
+    /// Exits that the node has caused.
+    #[serde(default, skip_serializing_if = "Interruptions::is_empty")]
+    pub interruptions: Interruptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -81,7 +86,7 @@ impl<'de> Deserialize<'de> for Time {
 
 impl Checkpoint {
     /// The checkpoint of a Pod at this moment.
-    pub fn of(seen: &Observed, memory: &Memory, tokens: Option<String>) -> Self {
+    pub fn of(seen: &Observed, memory: &Memory, tokens: Option<String>, interruptions: Interruptions) -> Self {
         Self {
             format: FORMAT,
             start_time: memory.start_time.map(Time),
@@ -90,6 +95,7 @@ impl Checkpoint {
             containers: seen.containers.iter().cloned().map(Attempt::of).collect(),
             unhealthy: memory.unhealthy.iter().cloned().collect(),
             tokens,
+            interruptions,
         }
     }
 
@@ -122,10 +128,18 @@ impl Checkpoint {
         Err(error)
     }
 
-    /// Replaces the file atomically.
+    /// Creates the file, or replaces it atomically.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        barque_process::files::write_secret(&dir.join(FILE), &serde_json::to_vec(self)?).map_err(|error| error.source)
+        let (path, text) = (dir.join(FILE), serde_json::to_vec(self)?);
+        // The first needs no rename and no second sync: if it is torn, it counts as missing.
+        match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
+            Ok(mut file) => file.write_all(&text).and_then(|()| file.sync_all()),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                barque_process::files::write_secret(&path, &text).map_err(|error| error.source)
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -184,7 +198,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let view = seen(vec![record("a", 4, exited(3, 5)), record("a", 5, running())]);
         let verdict = Some(Verdict { reason: EVICTED.into(), message: "too much".into() });
-        Checkpoint::of(&view, &Memory { verdict: verdict.clone(), ..ready() }, None).save(dir.path()).unwrap();
+        for memory in [ready(), Memory { verdict: verdict.clone(), ..ready() }] {
+            let checkpoint = Checkpoint::of(&view, &memory, None, Interruptions::default());
+            checkpoint.save(dir.path()).unwrap();
+            assert_eq!(Checkpoint::load(dir.path()).unwrap(), Some(checkpoint));
+        }
         let mut memory = Memory::default();
         assert_eq!(Checkpoint::load(dir.path()).unwrap().unwrap().restore(&mut memory).containers, view.containers);
         assert_eq!((memory.verdict, memory.start_time), (verdict, Some(at(0))));

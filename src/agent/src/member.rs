@@ -21,16 +21,18 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::uniqueness::{Holds, has_identity, machine_of};
-use crate::assignments::{Assignments, PodChange, Rejected, Touched, Views, only_slices};
+use crate::assignments::{Assignments, Key, PodChange, Rejected, Touched, Views, places_of};
 use crate::frozen::Frozen;
 use crate::outbox::Outbox;
 use crate::pods::allocation::{Allocations, condition};
 use crate::pods::model::Desired;
 use crate::runtime::{PodRuntime, Update};
-use crate::state::StateFile;
+use crate::state::{Flush, StateFile};
 
 /// Pauses between attempts to save to a disk that fails.
 const SAVE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// A deleted or changed Secret stays in the journal at most this long.
+const PURGE_PERIOD: Duration = Duration::from_mins(10);
 
 /// See the module.
 pub struct Member {
@@ -40,8 +42,6 @@ pub struct Member {
     pub outbox: Arc<Outbox>,
     runtime: Arc<dyn PodRuntime>,
     state: Option<StateFile>,
-    /// Set when the machine shuts down. It changes only while `inner` is locked.
-    frozen: Mutex<Option<Frozen>>,
     /// Held while something is written to disk: whoever sends heartbeats must not
     /// wait for it.
     inner: Mutex<Inner>,
@@ -61,8 +61,8 @@ pub struct Member {
 
 struct Inner {
     assignments: Assignments,
-    /// Copies of them that were taken to be written to disk.
-    copies: u64,
+    /// Set when the machine shuts down.
+    frozen: Option<Frozen>,
     views: Views,
     allocations: Allocations,
     node: Node,
@@ -137,7 +137,6 @@ impl Member {
             outbox,
             runtime,
             state,
-            frozen: Mutex::new(None),
             process: rand::random_range(1..=u64::MAX),
             heartbeats: AtomicU64::new(0),
             owes_settled: AtomicBool::new(false),
@@ -150,7 +149,7 @@ impl Member {
                 settled: None,
                 deleted: false,
                 assignments,
-                copies: 0,
+                frozen: None,
                 views: Views::default(),
                 allocations: Allocations::default(),
                 node,
@@ -161,6 +160,7 @@ impl Member {
             unsaved: Notify::new(),
             urgent: Notify::new(),
         });
+        member.stage(&member.inner.lock(), None);
         member.run(&mut member.inner.lock(), &Touched::Anything, false);
         member
     }
@@ -195,8 +195,8 @@ impl Member {
         if held.cluster_id != cluster_id || held.highest_term != term {
             cluster_id.clone_into(&mut held.cluster_id);
             held.highest_term = term;
-            inner.copies += 1;
-            self.save(inner.copies, &inner.assignments);
+            self.stage(inner, Some(Vec::new()));
+            self.save(Flush::Changes);
             self.runtime.cluster(cluster_id);
         }
         self.judged(inner, false);
@@ -210,10 +210,11 @@ impl Member {
         let inner = &mut *guard;
         let new_term = assignment.term > inner.assignments.highest_term;
         let (brings_nothing, objects) = (assignment.upserts.is_empty(), inner.assignments.objects.len());
-        let slices = only_slices(&assignment);
+        let places = places_of(&assignment);
+        let divided = places.as_deref().and_then(|places| inner.assignments.pods_and_slices(places));
         let applied = inner.assignments.apply(assignment);
         inner.want_complete |= matches!(applied, Err(Rejected::Gap { .. } | Rejected::NotHeld));
-        let touched = applied?;
+        let mut touched = applied?;
         self.version.store(inner.assignments.version, Ordering::Relaxed);
         let (mut lifted, mut confirmed) = (false, false);
         if complete {
@@ -223,17 +224,22 @@ impl Member {
             lifted = std::mem::take(&mut inner.assignments.fenced);
             confirmed = std::mem::take(&mut inner.unconfirmed);
         }
+        self.stage(inner, places);
         if new_term {
             // An order is obeyed only once a restart cannot forget its term.
-            inner.copies += 1;
-            self.save(inner.copies, &inner.assignments);
+            self.save(Flush::Changes);
         } else if lifted || !brings_nothing || inner.assignments.objects.len() != objects {
             // Not for the version alone: after a restart everything is asked for.
             self.unsaved.notify_one();
         }
-        if slices.is_some_and(|slices| inner.views.refresh_slices(&inner.assignments, slices)) {
-            self.runtime.services(inner.views.services());
-            return Ok(());
+        if let Some((pods, slices)) = divided
+            && inner.views.refresh_slices(&inner.assignments, slices)
+        {
+            if pods.is_empty() {
+                self.runtime.services(inner.views.services());
+                return Ok(());
+            }
+            touched = Touched::Pods(pods);
         }
         let changed = self.run(inner, &touched, complete);
         if lifted {
@@ -343,8 +349,8 @@ impl Member {
         inner.assignments.fenced = true;
         inner.want_complete = true;
         // Nothing is stopped that a restart would start again.
-        inner.copies += 1;
-        self.save(inner.copies, &inner.assignments);
+        self.stage(inner, Some(Vec::new()));
+        self.save(Flush::Changes);
         self.follow_fence(inner);
     }
 
@@ -370,12 +376,12 @@ impl Member {
         inner.deleted = true;
         inner.want_complete = true;
         inner.assignments.objects.clear();
-        *self.frozen.lock() = None;
+        inner.frozen = None;
         inner.assignments.version = 0;
         self.version.store(0, Ordering::Relaxed);
         // Nothing is stopped that a restart would start again.
-        inner.copies += 1;
-        self.save(inner.copies, &inner.assignments);
+        self.stage(inner, None);
+        self.save(Flush::Whole);
         self.run(inner, &Touched::Anything, true);
     }
 
@@ -453,15 +459,23 @@ impl Member {
 
     /// The machine shuts down: these Pods, and the objects of other kinds, stay on disk as they are now.
     pub(crate) fn freeze(&self, uids: &BTreeSet<&str>) {
-        let inner = self.inner.lock();
-        *self.frozen.lock() = Some(Frozen::new(&inner.assignments, uids));
+        let mut inner = self.inner.lock();
+        inner.frozen = Some(Frozen::new(&inner.assignments, uids));
+    }
+
+    /// Notes for the next [`Self::save`] that the assignments have changed at `places`, or anywhere.
+    fn stage(&self, inner: &Inner, places: Option<Vec<Key>>) {
+        let Some(state) = &self.state else { return };
+        match &inner.frozen {
+            Some(frozen) => state.stage(&frozen.over(&inner.assignments), None),
+            None => state.stage(&inner.assignments, places),
+        }
     }
 
     /// Returns whether it succeeded. If not, [`Self::keep`] tries again.
-    fn save(&self, number: u64, assignments: &Assignments) -> bool {
-        let frozen = self.frozen.lock().as_ref().map(|frozen| frozen.over(assignments));
+    fn save(&self, flush: Flush) -> bool {
         if let Some(state) = &self.state
-            && let Err(error) = state.save(number, frozen.as_ref().unwrap_or(assignments))
+            && let Err(error) = state.flush(flush)
         {
             tracing::error!(
                 node = self.name,
@@ -479,20 +493,18 @@ impl Member {
         if self.state.is_none() {
             return;
         }
-        let mut pause = SAVE_RETRY.initial;
+        let (mut pause, mut purge_at) = (SAVE_RETRY.initial, Instant::now() + PURGE_PERIOD);
         loop {
-            let over = tokio::select! {
-                () = self.unsaved.notified() => false,
-                () = shutdown.cancelled() => true,
+            let flush = tokio::select! {
+                () = self.unsaved.notified() => Flush::Changes,
+                () = tokio::time::sleep_until(purge_at) => Flush::Purge,
+                () = shutdown.cancelled() => Flush::Whole,
             };
+            if flush == Flush::Purge {
+                purge_at = Instant::now() + PURGE_PERIOD;
+            }
             let member = Arc::clone(&self);
-            let write = move || {
-                let mut inner = member.inner.lock();
-                inner.copies += 1;
-                let (number, assignments) = (inner.copies, inner.assignments.clone());
-                drop(inner);
-                member.save(number, &assignments)
-            };
+            let write = move || member.save(flush);
             let is_saved = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| {
                 tracing::error!(
                     error = &error as &dyn std::error::Error,
@@ -500,7 +512,7 @@ impl Member {
                 );
                 false
             });
-            if over {
+            if flush == Flush::Whole {
                 return;
             }
             if is_saved {

@@ -1,7 +1,7 @@
 //! The state files of released agents still load; see `docs/internals/packaging.md`.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -71,6 +71,31 @@ fn encrypted_state_loads_whole_and_keeps_its_term_without_the_key() {
     state.objects.clear();
     assert_eq!((load(), load()), (state.clone(), state));
     assert_eq!(fs::read(path("damaged")).unwrap(), text);
+}
+
+#[test]
+fn the_journal_of_a_running_agent_loads() {
+    let data = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data"));
+    let load = |fixture: &Path| {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("agent")).unwrap();
+        for name in ["state.json", "state.journal", "state.secret"] {
+            fs::copy(fixture.join(name), dir.path().join("agent").join(name)).unwrap();
+        }
+        StateFile::new(dir.path(), "state").unwrap().load().unwrap()
+    };
+    // It ends with a status, a removal, and a torn record.
+    let state = load(&data.join("agent-journal"));
+    assert_eq!((state.cluster_id.as_str(), state.highest_term, state.version, state.fenced), ("c", 2, 13, true));
+    let names: Vec<_> = state.objects.iter().map(|(key, held)| (key.name.as_str(), held.revision)).collect();
+    assert_eq!(names, [("web", 12), ("password", 9)]);
+    let pod: Value = serde_json::from_slice(&state.pods().next().unwrap().1.json).unwrap();
+    assert_eq!(pod["status"], json!({"phase": "Running"}));
+
+    let releases = fs::read_dir(data.join("releases")).unwrap();
+    for fixture in releases.map(|release| release.unwrap().path().join("agent-journal")).filter(|it| it.exists()) {
+        assert!(load(&fixture).pods().next().is_some(), "{}", fixture.display());
+    }
 }
 
 #[tokio::test]

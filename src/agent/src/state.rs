@@ -1,9 +1,14 @@
 //! The assignments on disk, so that a node carries on without masters after a
-//! restart of its agent. A file is replaced whole: written aside, synced,
-//! renamed.
+//! restart of its agent.
 //!
-//! Objects are encrypted, in a field that older agents ignore. After a downgrade
-//! they still know their cluster, term and fence, and get the rest from a master.
+//! A running agent appends changes to an encrypted journal. The state file then has only the
+//! cluster, term and fence, and a field that refers to the journal. At a clean stop, the objects
+//! move into the state file. So an earlier release finds all of them or none, never stale ones.
+//! And it drops that field when it writes, so its state is never replaced by an old journal.
+
+mod journal;
+mod status;
+mod writer;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -17,12 +22,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+pub(crate) use self::writer::Flush;
+use self::writer::{Staged, Step, Writer};
 use crate::assignments::{Assignments, Held, Key};
 use crate::error::AgentError;
 use crate::state_key::StateKey;
 
 /// Version of the file's format.
 const FORMAT: u32 = 1;
+const UNDECRYPTABLE: &str = "the objects cannot be decrypted: the key is lost, or they are corrupt";
 
 /// Where the network's state is kept.
 pub(crate) fn network_directory(data_dir: &Path) -> PathBuf {
@@ -43,6 +51,9 @@ struct Envelope<'a> {
     objects: Vec<Entry<'a>>,
     /// The same list, encrypted.
     encrypted_objects: Option<String>,
+    /// Set if the objects are in the journal instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    journal_format: Option<u32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,6 +67,25 @@ struct Entry<'a> {
     json: &'a RawValue,
 }
 
+impl<'a> Entry<'a> {
+    /// `None` for what is no JSON: that was reported on arrival and is of no use later.
+    fn of(key: &Key, held: &'a Held) -> Option<Self> {
+        let json = serde_json::from_slice::<&RawValue>(&held.json).ok()?;
+        let Key { resource, namespace, name } = key.clone();
+        Some(Self { resource, namespace, name, uid: held.uid.clone(), revision: held.revision, json })
+    }
+
+    fn all(assignments: &'a Assignments) -> Vec<Self> {
+        assignments.objects.iter().filter_map(|(key, held)| Self::of(key, held)).collect()
+    }
+
+    fn into_object(self) -> (Key, Held) {
+        let key = Key { resource: self.resource, namespace: self.namespace, name: self.name };
+        let json = Bytes::copy_from_slice(self.json.get().as_bytes());
+        (key, Held { uid: self.uid, revision: self.revision, json })
+    }
+}
+
 /// The cluster's id in a node's state file. Needs no key, and writes nothing.
 pub fn stored_cluster_id(data_dir: &Path, node: &str) -> Option<String> {
     let text = fs::read(data_dir.join("agent").join(format!("{node}.json"))).ok()?;
@@ -63,13 +93,21 @@ pub fn stored_cluster_id(data_dir: &Path, node: &str) -> Option<String> {
 }
 
 /// Where one node's assignments are kept.
-#[derive(Debug)]
 pub struct StateFile {
     path: PathBuf,
     key: Arc<StateKey>,
     /// Number of the newest assignments in it.
     newest: Mutex<u64>,
+    staged: Mutex<Staged>,
+    /// Locked during a write.
+    writer: Mutex<Writer>,
     timeout: Option<Duration>,
+}
+
+impl std::fmt::Debug for StateFile {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("StateFile").field("path", &self.path).finish_non_exhaustive()
+    }
 }
 
 impl StateFile {
@@ -86,10 +124,11 @@ impl StateFile {
         made.map_err(AgentError::file("make", &dir))?;
         let name = format!("{node}.secret");
         let key = Arc::new(StateKey::open(key_dir.map(|dir| dir.join(&name)).as_deref(), &dir.join(name))?);
-        Ok(Self { path: dir.join(format!("{node}.json")), key, newest: Mutex::new(0), timeout: None })
+        let path = dir.join(format!("{node}.json"));
+        Ok(Self { path, key, newest: Mutex::new(0), staged: Mutex::default(), writer: Mutex::default(), timeout: None })
     }
 
-    /// Makes [`Self::save`] fail after `timeout`. The write continues on its own thread.
+    /// Makes a write fail after `timeout`. It continues on its own thread.
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
@@ -127,28 +166,37 @@ impl StateFile {
             Err(error) => return Err(AgentError::file("read", &self.path)(error)),
         };
         match decode(&text, &self.key) {
+            Ok((header, Objects::InJournal)) => self.read_journal(header),
             Ok((assignments, Objects::Undecryptable)) => {
-                self.set_aside("the objects cannot be decrypted: the key is lost, or they are corrupt")?;
+                set_aside(&self.path, UNDECRYPTABLE)?;
                 Ok((assignments, false))
             }
             Ok((assignments, objects)) => Ok((assignments, objects == Objects::Encrypted)),
             Err(problem) if serde_json::from_slice::<serde::de::IgnoredAny>(&text).is_ok() => {
-                let problem =
-                    format!("{problem}; run the version that wrote it, or remove it to start from the masters' state");
-                Err(AgentError::file("decode", &self.path)(std::io::Error::other(problem)))
+                Err(unknown_format(&self.path, problem))
             }
             Err(problem) => {
-                self.set_aside(&problem)?;
+                set_aside(&self.path, &problem)?;
                 Ok((Assignments::default(), true))
             }
         }
     }
 
-    fn set_aside(&self, problem: &str) -> Result<(), AgentError> {
-        let aside = self.path.with_extension("damaged");
-        tracing::error!(path = %self.path.display(), problem, moved_to = %aside.display(),
-            "saved assignments are corrupt; moved them aside");
-        fs::rename(&self.path, &aside).map_err(AgentError::file("set aside", &self.path))
+    /// As [`Self::read`], for a state file that has only `header`.
+    fn read_journal(&self, header: Assignments) -> Result<(Assignments, bool), AgentError> {
+        let path = journal_of(&self.path);
+        let text = match fs::read(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                tracing::error!(path = %path.display(), "the journal of the saved assignments is missing");
+                return Ok((header, false));
+            }
+            Err(error) => return Err(AgentError::file("read", &path)(error)),
+        };
+        match journal::replay(&text, &self.key).map_err(|problem| unknown_format(&path, problem))? {
+            Some(assignments) => Ok((with_header(assignments, &header), true)),
+            None => set_aside(&path, UNDECRYPTABLE).map(|()| (header, false)),
+        }
     }
 
     /// Replaces what is kept, unless that has a higher number: whoever took a
@@ -160,11 +208,70 @@ impl StateFile {
         }
         // Also if this fails: a write that times out may still succeed.
         *newest = number;
-        let (path, key, text) = (self.path.clone(), self.key(), encode(assignments, &self.key));
-        let write = move || key.save().and_then(|()| replace(&path, &text).map_err(AgentError::file("write", &path)));
-        let Some(timeout) = self.timeout else { return write() };
-        barque_process::blocking::write_within(&self.path, timeout, move || Ok(write()))
-            .map_err(AgentError::file("write", &self.path))?
+        self.stage(assignments, None);
+        self.flush(Flush::Whole)
+    }
+
+    /// Notes for the next [`Self::flush`] that the assignments have changed at `places`, or anywhere.
+    /// Never waits for the disk.
+    pub(crate) fn stage(&self, assignments: &Assignments, places: Option<Vec<Key>>) {
+        self.staged.lock().add(assignments, places);
+    }
+
+    /// Writes all that was staged, also before a flush that failed.
+    pub(crate) fn flush(&self, flush: Flush) -> Result<(), AgentError> {
+        let mut writer = self.writer.lock();
+        let staged = std::mem::take(&mut *self.staged.lock());
+        let steps = writer.plan(staged, flush, &self.key);
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let (path, key) = (self.path.clone(), self.key());
+        let write = move || key.save().and_then(|()| steps.iter().try_for_each(|step| execute(&path, step)));
+        let written = match self.timeout {
+            None => write(),
+            Some(timeout) => barque_process::blocking::write_within(&self.path, timeout, move || Ok(write()))
+                .unwrap_or_else(|error| Err(AgentError::file("write", &self.path)(error))),
+        };
+        written.inspect_err(|_| writer.failed())
+    }
+}
+
+fn journal_of(state_file: &Path) -> PathBuf {
+    state_file.with_extension("journal")
+}
+
+/// The state file is written after the journal, but a corrupt last record looks like a torn one.
+fn with_header(mut replayed: Assignments, header: &Assignments) -> Assignments {
+    replayed.highest_term = replayed.highest_term.max(header.highest_term);
+    replayed.fenced |= header.fenced;
+    replayed
+}
+
+fn unknown_format(path: &Path, problem: impl std::fmt::Display) -> AgentError {
+    let problem = format!("{problem}; run the version that wrote it, or remove it to start from the masters' state");
+    AgentError::file("decode", path)(std::io::Error::other(problem))
+}
+
+fn set_aside(path: &Path, problem: &str) -> Result<(), AgentError> {
+    let aside = path.with_extension("damaged");
+    tracing::error!(path = %path.display(), problem, moved_to = %aside.display(),
+        "saved assignments are corrupt; moved them aside");
+    fs::rename(path, &aside).map_err(AgentError::file("set aside", path))
+}
+
+fn execute(state_file: &Path, step: &Step) -> Result<(), AgentError> {
+    let journal = journal_of(state_file);
+    match step {
+        Step::ReplaceStateFile(text) => replace(state_file, text).map_err(AgentError::file("write", state_file)),
+        Step::ReplaceJournal(line) => replace(&journal, line.as_bytes()).map_err(AgentError::file("write", &journal)),
+        Step::Append { line, needs_sync } => {
+            append(&journal, line.as_bytes(), *needs_sync).map_err(AgentError::file("write", &journal))
+        }
+        Step::RemoveJournal => match fs::remove_file(&journal) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(AgentError::file("remove", &journal)),
+        },
     }
 }
 
@@ -177,37 +284,46 @@ fn replace(path: &Path, text: &[u8]) -> std::io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
+fn append(path: &Path, text: &[u8], needs_sync: bool) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().append(true).open(path)?;
+    file.write_all(text)?;
+    if needs_sync { file.sync_data() } else { Ok(()) }
+}
+
 /// How a file held its objects.
 #[derive(PartialEq)]
 enum Objects {
     Plain,
     Encrypted,
     Undecryptable,
+    InJournal,
+}
+
+impl Envelope<'_> {
+    /// With version 0, or an earlier release would take the lack of objects for an assignment.
+    fn without_objects(assignments: &Assignments) -> Self {
+        Self {
+            format: FORMAT,
+            cluster_id: assignments.cluster_id.clone(),
+            highest_term: assignments.highest_term,
+            version: 0,
+            fenced: assignments.fenced,
+            objects: Vec::new(),
+            encrypted_objects: None,
+            journal_format: None,
+        }
+    }
 }
 
 fn encode(assignments: &Assignments, key: &StateKey) -> Vec<u8> {
-    let objects = assignments.objects.iter().filter_map(|(key, held)| {
-        // What is no JSON was reported on arrival and is of no use later.
-        let json = serde_json::from_slice::<&RawValue>(&held.json).ok()?;
-        Some(Entry {
-            resource: key.resource.clone(),
-            namespace: key.namespace.clone(),
-            name: key.name.clone(),
-            uid: held.uid.clone(),
-            revision: held.revision,
-            json,
-        })
-    });
-    let objects = serde_json::to_vec(&objects.collect::<Vec<_>>()).expect("maps with string keys encode");
-    let envelope = Envelope {
-        format: FORMAT,
-        cluster_id: assignments.cluster_id.clone(),
-        highest_term: assignments.highest_term,
-        version: assignments.version,
-        fenced: assignments.fenced,
-        objects: Vec::new(),
-        encrypted_objects: Some(key.encrypt(objects)),
-    };
+    let objects = serde_json::to_vec(&Entry::all(assignments)).expect("maps with string keys encode");
+    let (version, encrypted_objects) = (assignments.version, Some(key.encrypt(objects)));
+    let envelope = Envelope { version, encrypted_objects, ..Envelope::without_objects(assignments) };
+    serde_json::to_vec(&envelope).expect("maps with string keys encode")
+}
+
+fn encode_without_objects(assignments: &Assignments) -> Vec<u8> {
+    let envelope = Envelope { journal_format: Some(journal::FORMAT), ..Envelope::without_objects(assignments) };
     serde_json::to_vec(&envelope).expect("maps with string keys encode")
 }
 
@@ -216,13 +332,12 @@ fn decode(text: &[u8], key: &StateKey) -> Result<(Assignments, Objects), String>
     if envelope.format != FORMAT {
         return Err(format!("unknown format {}", envelope.format));
     }
-    let object = |entry: Entry<'_>| {
-        let key = Key { resource: entry.resource, namespace: entry.namespace, name: entry.name };
-        let json = Bytes::copy_from_slice(entry.json.get().as_bytes());
-        (key, Held { uid: entry.uid, revision: entry.revision, json })
-    };
+    if let Some(format) = envelope.journal_format.filter(|format| *format != journal::FORMAT) {
+        return Err(format!("unknown journal format {format}"));
+    }
     let decrypted = envelope.encrypted_objects.map(|text| key.decrypt(&text));
     let (entries, objects) = match &decrypted {
+        None if envelope.journal_format.is_some() => (Vec::new(), Objects::InJournal),
         None => (envelope.objects, Objects::Plain),
         Some(Some(text)) => (serde_json::from_slice(text).map_err(|error| error.to_string())?, Objects::Encrypted),
         Some(None) => (Vec::new(), Objects::Undecryptable),
@@ -232,42 +347,10 @@ fn decode(text: &[u8], key: &StateKey) -> Result<(Assignments, Objects), String>
         highest_term: envelope.highest_term,
         version: envelope.version,
         fenced: envelope.fenced,
-        objects: entries.into_iter().map(object).collect(),
+        objects: entries.into_iter().map(Entry::into_object).collect(),
     };
     Ok((assignments, objects))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_kept_comes_back_and_damage_is_set_aside() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let file = StateFile::new(dir.path(), "n").expect("made");
-        assert_eq!(file.load().expect("loads"), Assignments::default());
-        let key = Key { resource: "pods".into(), namespace: "ns".into(), name: "a".into() };
-        let held = Held { uid: "u".into(), revision: 7, json: Bytes::from_static(br#"{"a":1.50,"b":"x"}"#) };
-        let objects = [(key, held)].into();
-        let kept = Assignments { cluster_id: "c".into(), highest_term: 3, version: 9, fenced: true, objects };
-        file.save(2, &kept).expect("saves");
-        file.save(1, &Assignments::default()).expect("is too late");
-        assert_eq!(file.load().expect("loads"), kept);
-        let path = dir.path().join("agent/n.json");
-        let text = fs::read(&path).expect("there");
-        fs::write(&path, &text[..text.len() / 2]).expect("cut");
-        assert_eq!(file.load().expect("loads"), Assignments::default());
-        assert!(dir.path().join("agent/n.damaged").exists());
-    }
-
-    #[test]
-    fn an_unknown_format_is_an_error_and_is_left_alone() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (file, path) = (StateFile::new(dir.path(), "n").expect("made"), dir.path().join("agent/n.json"));
-        for text in [r#"{"format":2,"clusterId":"c","highestTerm":1,"version":1,"objects":[]}"#, r#"{"format":1}"#] {
-            fs::write(&path, text).expect("written");
-            assert!(matches!(file.load(), Err(AgentError::File { action: "decode", .. })));
-            assert_eq!(fs::read_to_string(&path).expect("there"), text);
-        }
-    }
-}
+mod tests;

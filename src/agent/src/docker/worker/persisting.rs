@@ -23,7 +23,7 @@ pub(super) struct Saved {
 impl Worker {
     /// Starts over from what is on disk.
     pub(super) async fn load_checkpoint(&mut self) {
-        (self.memory, self.seen, self.tokens, self.saved) = Default::default();
+        (self.memory, self.seen, self.tokens, self.interruptions, self.saved) = Default::default();
         let desired = self.latest();
         let dir = volumes::pod_dir(&self.shared.engine.data_dir, desired.uid());
         match spawn_blocking(move || Checkpoint::load(&dir)).await.unwrap_or_else(|error| Err(io::Error::other(error)))
@@ -32,6 +32,7 @@ impl Worker {
             Ok(Some(checkpoint)) => {
                 let tokens = self.shared.state_key.get().zip(checkpoint.tokens.as_ref());
                 self.tokens = tokens.and_then(|(key, text)| PodTokens::decrypt(key, text)).unwrap_or_default();
+                self.interruptions.clone_from(&checkpoint.interruptions);
                 self.seen = checkpoint.clone().restore(&mut self.memory);
                 self.saved = Saved { checkpoint: Some(checkpoint), tokens: self.tokens.by_wish(), failed_at: None };
             }
@@ -48,11 +49,19 @@ impl Worker {
             return;
         }
         let tokens = self.tokens.by_wish();
+        // The engine knows the sandbox, and the sandbox the start time.
+        let is_empty = tokens.is_empty()
+            && self.seen.containers.is_empty()
+            && self.memory.verdict.is_none()
+            && self.interruptions.is_empty();
+        if is_empty && self.saved.checkpoint.is_none() {
+            return;
+        }
         let encrypted = match &self.saved.checkpoint {
             Some(saved) if tokens == self.saved.tokens => saved.tokens.clone(),
             _ => self.shared.state_key.get().map(|key| self.tokens.encrypt(key)),
         };
-        let checkpoint = Checkpoint::of(&self.seen, &self.memory, encrypted);
+        let checkpoint = Checkpoint::of(&self.seen, &self.memory, encrypted, self.interruptions.clone());
         if self.saved.checkpoint.as_ref() == Some(&checkpoint) {
             return;
         }
