@@ -144,7 +144,7 @@ impl LocalPods {
                 self.listed_by.remove(uid);
             }
         }
-        for uid in now.difference(&before).copied() {
+        for uid in now.difference(&before) {
             self.listed_by.entry(uid.to_owned()).or_default().push(Arc::clone(name));
         }
     }
