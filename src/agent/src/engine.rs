@@ -4,6 +4,7 @@ mod api_version;
 pub(crate) mod exec;
 pub mod labels;
 pub(crate) mod namespaces;
+pub(crate) mod reading;
 pub(crate) mod registry;
 
 use std::collections::HashMap;
@@ -172,42 +173,9 @@ impl Engine {
     }
 
     /// What there is of a Pod. `known` holds containers that had ended before;
-    /// they do not change any more.
+    /// they keep that exit.
     pub async fn observe(&self, uid: &str, known: &Observed) -> Result<Observed, Error> {
-        let mut seen = Observed::default();
-        let mut sandboxes: Vec<SandboxRecord> = Vec::new();
-        for found in self.find(&[(labels::UID, uid)]).await? {
-            let old = known.containers.iter().find(|record| record.id == found.id);
-            if let Some(old) = old.filter(|old| old.exit().is_some_and(|exit| !exit.is_lost())) {
-                seen.containers.push(old.clone());
-                continue;
-            }
-            let inspect = match self.docker.inspect_container(&found.id, None::<InspectContainerOptions>).await {
-                Ok(inspect) => inspect,
-                Err(error) if is_status(&error, 404) => continue,
-                Err(error) => return Err(error),
-            };
-            if label(&inspect, labels::CONTAINER) == labels::SANDBOX {
-                let mut sandbox = sandbox(&found.id, &inspect);
-                if sandbox.running && !label(&inspect, labels::ATTACHED).is_empty() {
-                    sandbox.ips = self.addresses(&found.id)?;
-                }
-                sandboxes.push(sandbox);
-            } else if let Some(record) = self.container(&found.id, &inspect).await {
-                seen.containers.push(record);
-            }
-        }
-        for namespaces::Listed { id, record, is_live, .. } in namespaces::list(&self.data_dir, uid).await? {
-            let ips = if is_live { self.addresses(&id)? } else { Vec::new() };
-            let start_time = time(Some(record.start_time.as_str()));
-            // It loses a tie against a container, which 0.3.0 has created without seeing it.
-            sandboxes.insert(0, SandboxRecord { id, attempt: record.attempt, running: is_live, ips, start_time });
-        }
-        sandboxes.sort_by_key(|sandbox| (sandbox.running, sandbox.attempt));
-        seen.sandbox = sandboxes.pop();
-        seen.stale_sandboxes = sandboxes.into_iter().map(|sandbox| sandbox.id).collect();
-        seen.containers.sort_by(|a, b| (&a.name, a.restarts, &a.id).cmp(&(&b.name, b.restarts, &b.id)));
-        Ok(seen)
+        Ok(self.read(uid, known).await?.seen)
     }
 
     fn addresses(&self, sandbox: &str) -> std::io::Result<Vec<String>> {

@@ -1,6 +1,7 @@
 //! The hosts file that the containers of a Pod share, as far as they bring
 //! none of their own.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use crate::pods::model::Desired;
@@ -59,10 +60,18 @@ pub async fn prepare(
     if let Some(parent) = path.parent() {
         tokio::fs::create_dir_all(parent).await?;
     }
-    // Written in place: running containers have this very file mounted.
-    tokio::fs::write(&path, text).await?;
-    tokio::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644)).await?;
-    Ok(Some(path))
+    tokio::task::spawn_blocking(move || overwrite(&path, text.as_bytes()).map(|()| Some(path))).await?
+}
+
+/// Running containers have this very file mounted, so it is neither replaced nor ever empty.
+fn overwrite(path: &Path, text: &[u8]) -> std::io::Result<()> {
+    if std::fs::read(path).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
+    let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
+    file.write_all(text)?;
+    file.set_len(text.len() as u64)
 }
 
 fn content(desired: &Desired, ips: &[String], domain: &str) -> String {
@@ -112,6 +121,17 @@ mod tests {
         assert!(text.starts_with("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n"), "{text}");
         assert!(text.contains("\n10.0.0.7\th.web.ns.svc.cluster.local\th\n"), "{text}");
         assert!(text.ends_with("\n# Entries added by HostAliases.\n1.2.3.4\ta\tb\n"), "{text}");
+    }
+
+    #[test]
+    fn the_file_is_written_only_if_it_differs() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        overwrite(file.path(), b"longer text").unwrap();
+        overwrite(file.path(), b"text").unwrap();
+        file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
+        overwrite(file.path(), b"text").unwrap();
+        assert_eq!(file.as_file().metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
+        assert_eq!(std::fs::read(file.path()).unwrap(), b"text");
     }
 
     #[tokio::test]

@@ -28,6 +28,11 @@ if [ "$action" = start ]; then
 6e736673" ] || fail "the Pod's namespaces in $dir are gone"
   [ ! "$dir/net" -ef /proc/self/ns/net ] || fail "$dir/net is the host's network namespace"
   [ ! "$dir/ipc" -ef /proc/self/ns/ipc ] || fail "$dir/ipc is the host's IPC namespace"
+  # The bundle is named after the container. Sandboxes of 0.4.0 lack the directory, and leave this to the agent.
+  if [ -d "$dir/started" ]; then
+    [ ! -e "$dir/started/${PWD##*/}" ] || fail "a Pod's container runs only once; Barque starts a new one if it is due"
+    true >"$dir/started/${PWD##*/}"
+  fi
   # The agent has set the sysctls. Docker's defaults would overwrite an init container's at every start.
   LC_ALL=C sed -i 's|{"type":"network"}|{"type":"network","path":"'"$dir"'/net"}|
     s|{"type":"ipc"}|{"type":"ipc","path":"'"$dir"'/ipc"}|

@@ -3,6 +3,9 @@
 use crate::Object;
 use crate::validation::Fields as _;
 
+/// The `reason` of a container's exit, and of its Pod's failure, if Docker, the machine or an administrator stopped it.
+pub const INTERRUPTED: &str = "Interrupted";
+
 /// The `reason` of a waiting container, or of an Event about its Pod, that means a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

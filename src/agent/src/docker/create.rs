@@ -34,6 +34,11 @@ fn runtime(desired: &Desired) -> Option<String> {
     desired.runtime_handler.clone().filter(|handler| handler != "docker")
 }
 
+/// The seconds that a container gets when Docker itself stops it. Docker keeps them as nanoseconds in 64 bits.
+fn stop_timeout(desired: &Desired) -> i64 {
+    desired.grace_seconds().min(i32::MAX.into())
+}
+
 fn log_config(docker: &DockerOptions) -> HostConfigLogConfig {
     let config = [
         ("max-size".to_owned(), docker.log_max_bytes.to_string()),
@@ -129,6 +134,7 @@ pub fn container(
         stdin_once: container.stdin_once,
         // Orphan removal and `barque reset` stop a container without its Pod's spec. `None` keeps the image's signal.
         stop_signal: container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone()),
+        stop_timeout: Some(stop_timeout(desired)),
         host_config: Some(host),
         // The Pod's probes are the agent's business, not the image's.
         healthcheck: Some(bollard::models::HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() }),
@@ -206,6 +212,14 @@ mod tests {
         let named = body(json!({"containers": [{"name": "a", "image": "i", "lifecycle": {"stopSignal": "SIGINT"}}]}));
         assert_eq!(named.stop_signal.as_deref(), Some("SIGINT"));
         assert_eq!(body(json!({"containers": [{"name": "a", "image": "i"}]})).stop_signal, None);
+    }
+
+    #[test]
+    fn the_engine_knows_the_grace_period() {
+        for (grace, expected) in [(Value::Null, 30), (json!(60), 60), (json!(i64::MAX), i32::MAX.into())] {
+            let spec = json!({"terminationGracePeriodSeconds": grace, "containers": [{"name": "a", "image": "i"}]});
+            assert_eq!(body(spec).stop_timeout, Some(expected));
+        }
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Tests whether the node can start Pods: a synced write to each disk, and a call that reaches containerd.
+//! Tests whether the node can start Pods: a synced write to each disk, a call that reaches containerd, and after a
+//! failed start a trial Pod.
 //!
 //! The result is the condition [`UNFIT`], not `Ready`. A node that is not ready loses its fencing lease, its virtual
 //! IPs and at last all its Pods, although those that run may be well.
@@ -7,7 +8,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
@@ -22,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use super::worker::Shared;
 use crate::node::line_of;
 
 /// Time is counted in ticks that this process ran, so a paused machine does not look like a hung disk.
@@ -53,6 +56,10 @@ impl Cause {
             _ => "DiskError",
         };
         Self { reason, message: format!("cannot write to {}: {error}", dir.display()) }
+    }
+
+    fn start(problem: &str) -> Self {
+        Self { reason: "StartsFail", message: format!("a trial Pod does not start: {problem}") }
     }
 
     fn runtime() -> Self {
@@ -112,25 +119,42 @@ pub(super) struct Fitness {
     disks: Vec<Disk>,
     has_containerd: bool,
     runtime: Mutex<Option<Cause>>,
+    start: Mutex<Option<Cause>>,
+    /// Whether there is any cause.
+    is_unfit: Arc<AtomicBool>,
     /// Notified when [`Self::condition`] may have changed.
     pub changed: Notify,
 }
 
 impl Fitness {
     /// The engine's directories are tested only if the process at `socket` has this one's mounts.
-    pub fn new(data_dir: &Path, engine_dirs: &[PathBuf], socket: &str, has_containerd: bool) -> Self {
+    pub fn new(
+        data_dir: &Path,
+        engine_dirs: &[PathBuf],
+        socket: &str,
+        has_containerd: bool,
+        is_unfit: Arc<AtomicBool>,
+    ) -> Self {
         let mounts = |process: PathBuf| fs::read_link(process.join("ns/mnt")).ok();
         let theirs = super::dockerd::process(socket).and_then(mounts);
         let is_visible = theirs.is_some() && theirs == mounts(PathBuf::from("/proc/self"));
         let engine_dirs = engine_dirs.iter().filter(|dir| is_visible && dir.is_dir()).cloned();
         let mut disks: Vec<Disk> = std::iter::once(data_dir.to_owned()).chain(engine_dirs).map(Disk::new).collect();
         disks.dedup_by(|next, first| next.counters == first.counters);
-        Self { disks, has_containerd, runtime: Mutex::default(), changed: Notify::new() }
+        Self {
+            disks,
+            has_containerd,
+            runtime: Mutex::default(),
+            start: Mutex::default(),
+            is_unfit,
+            changed: Notify::new(),
+        }
     }
 
     /// Tests for ever. `starts` counts the containers that have started. `on_runtime` gets whether the runtime is
     /// down, every second while it is.
-    pub async fn run(&self, docker: &Docker, starts: &AtomicU64, on_runtime: impl Fn(bool)) {
+    pub async fn run(&self, shared: &Arc<Shared>, starts: &AtomicU64, on_runtime: impl Fn(bool)) {
+        let docker = &shared.engine.docker;
         let mut disks = Vec::new();
         for disk in &self.disks {
             let hung = Cause { reason: "DiskHung", message: format!("writes to {} hang", disk.dir.display()) };
@@ -142,21 +166,26 @@ impl Fitness {
             on_runtime(cause.is_some());
             self.set(&self.runtime, cause);
         });
-        tokio::join!(join_all(disks), runtime);
+        let trial = || async { shared.retry_start().await.map_or(Ok(()), |problem| Err(Cause::start(&problem))) };
+        let start = watch(TICK, trial, progress, Cause::start("it hangs"), |cause| self.set(&self.start, cause));
+        tokio::join!(join_all(disks), runtime, start);
     }
 
     fn set(&self, slot: &Mutex<Option<Cause>>, cause: Option<Cause>) {
-        let mut known = slot.lock();
-        if *known != cause {
-            *known = cause;
+        let before = std::mem::replace(&mut *slot.lock(), cause.clone());
+        if before != cause {
+            self.is_unfit.store(self.cause().is_some(), Ordering::Relaxed);
             self.changed.notify_one();
         }
     }
 
-    /// Names a disk first, since it may be what stops the runtime.
+    /// Names a disk first, since it may be what stops the runtime, and both before the starts that they fail.
+    fn cause(&self) -> Option<Cause> {
+        self.disks.iter().map(|disk| &disk.cause).chain([&self.runtime, &self.start]).find_map(|it| it.lock().clone())
+    }
+
     pub fn condition(&self, now: Timestamp) -> NodeCondition {
-        let cause = self.disks.iter().map(|disk| &disk.cause).chain([&self.runtime]).find_map(|it| it.lock().clone());
-        let (status, reason, message) = match cause {
+        let (status, reason, message) = match self.cause() {
             Some(Cause { reason, message }) => ("True", reason, message),
             None => ("False", "NodeIsFit", "the disks and the container runtime work".to_owned()),
         };

@@ -56,7 +56,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::service::Routes;
 
 use self::monitoring::Monitor;
-pub use self::namespaces::stored_sandbox_kind;
+pub use self::namespaces::{has_failed_sandbox_trial, stored_sandbox_kind};
 use self::worker::{Shared, Worker};
 use crate::api_client::ApiClient;
 use crate::assignments::{Assignments, PodChange, Views};
@@ -151,6 +151,9 @@ impl DockerRuntime {
             state_key: OnceLock::new(),
             processes: outage::Processes::default(),
             throttle: throttle::Throttle::default(),
+            trials: worker::Trials::default(),
+            own_starts: Mutex::default(),
+            is_unfit: Arc::default(),
             services: watch::Sender::default(),
             network: OnceLock::new(),
             csi: OnceLock::new(),
@@ -176,7 +179,9 @@ impl DockerRuntime {
         runtime.tasks.spawn(async move {
             let shutdown = events.shutdown.clone();
             let pings = outage::watch(&events.shared.engine.docker, || events.wake_all());
-            tokio::select! { () = events.follow_events() => {}, () = pings => {}, () = shutdown.cancelled() => {} }
+            shutdown
+                .run_until_cancelled(async { tokio::join!(events.follow_events(), events.follow_reloads(), pings) })
+                .await;
         });
         let monitored = Arc::clone(&runtime);
         runtime.tasks.spawn(async move {
@@ -249,7 +254,7 @@ impl DockerRuntime {
         let filters = HashMap::from([
             ("type".to_owned(), vec!["container".to_owned()]),
             ("label".to_owned(), vec![label]),
-            ("event".to_owned(), ["start", "die", "oom", "destroy"].map(str::to_owned).to_vec()),
+            ("event".to_owned(), ["start", "die", "oom", "destroy", "pause", "unpause"].map(str::to_owned).to_vec()),
         ]);
         loop {
             // The engine is asked when the stream is first read, after the workers
@@ -257,12 +262,18 @@ impl DockerRuntime {
             let since = self.shared.engine.world.now().as_second().to_string();
             let options = EventsOptionsBuilder::new().since(&since).filters(&filters).build();
             let mut events = Box::pin(self.shared.engine.docker.events(Some(options)));
+            self.shared.own_starts.lock().clear();
             self.wake_all();
             while let Some(event) = events.next().await {
                 let attributes = match event {
                     Ok(event) => {
-                        self.starts.fetch_add(u64::from(event.action.as_deref() == Some("start")), Ordering::Relaxed);
-                        event.actor.and_then(|actor| actor.attributes).unwrap_or_default()
+                        let (is_start, actor) =
+                            (event.action.as_deref() == Some("start"), event.actor.unwrap_or_default());
+                        self.starts.fetch_add(u64::from(is_start), Ordering::Relaxed);
+                        if is_start && actor.id.is_some_and(|id| self.shared.own_starts.lock().remove(&id)) {
+                            continue;
+                        }
+                        actor.attributes.unwrap_or_default()
                     }
                     Err(error) => {
                         tracing::warn!(error = message(&error), "the container engine's event stream was interrupted");
@@ -276,6 +287,23 @@ impl DockerRuntime {
                     handle.notify_one();
                 }
             }
+            tokio::time::sleep(EVENTS_PAUSE).await;
+        }
+    }
+
+    /// A reload can switch `live-restore`. The engine's own events lack the label that [`Self::follow_events`] asks for.
+    async fn follow_reloads(&self) {
+        let filters = HashMap::from([("type", vec!["daemon"])]);
+        loop {
+            let since = self.shared.engine.world.now().as_second().to_string();
+            let options = EventsOptionsBuilder::new().since(&since).filters(&filters).build();
+            let mut events = Box::pin(self.shared.engine.docker.events(Some(options)));
+            self.shared.namespaces.live_restore.forget();
+            while let Some(Ok(_)) = events.next().await {
+                self.shared.namespaces.live_restore.forget();
+                self.wake_all();
+            }
+            self.shared.namespaces.live_restore.forget();
             tokio::time::sleep(EVENTS_PAUSE).await;
         }
     }
@@ -359,6 +387,7 @@ impl DockerRuntime {
         for uid in self.shared.csi.get().into_iter().flat_map(|csi| csi.pods()) {
             pods.entry(uid).or_insert(0);
         }
+        pods.remove(&self.shared.trial_uid());
         self.orphans.lock().retain(|_, ended| !ended.is_cancelled());
         for (uid, grace) in pods {
             let ended = CancellationToken::new();

@@ -11,6 +11,7 @@ mod lifecycle;
 mod logging;
 mod mounting;
 mod observing;
+mod outside;
 mod paging;
 mod persisting;
 mod probing;
@@ -21,8 +22,10 @@ mod resizing;
 mod resuming;
 mod sandboxing;
 mod start;
+mod trial;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -31,10 +34,12 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::kinds::unsupported_by_docker_agent;
 use barque_api::typed::Encode;
 use barque_proto::v1::PodStatusUpdate;
+use futures::FutureExt as _;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
+pub(super) use self::trial::Trials;
 use super::mounts::support::Support;
 use super::throttle::{Throttle, Ticket, extend_grace, is_graceful_deletion};
 use super::{create, images, pause, storage, usage};
@@ -45,6 +50,7 @@ use crate::outbox::Outbox;
 use crate::pods::backoff::SETUP;
 use crate::pods::decide::{Action, Decision, already_terminal, decide};
 use crate::pods::env::Runtime;
+use crate::pods::interruption::Interruptions;
 use crate::pods::model::*;
 use crate::pods::ports::HostPorts;
 use crate::pods::probes::{ProbeKind, Prober};
@@ -103,6 +109,12 @@ pub struct Shared {
     /// Which containers run, for when the engine cannot say.
     pub processes: outage::Processes,
     pub(super) throttle: Throttle,
+    /// Whether the node can start Pods at all.
+    pub(super) trials: Trials,
+    /// Containers whose start event is no news to their worker.
+    pub(super) own_starts: parking_lot::Mutex<BTreeSet<String>>,
+    /// The node's condition `Unfit`.
+    pub(super) is_unfit: Arc<AtomicBool>,
     /// The cluster's Services.
     pub services: watch::Sender<Arc<Services>>,
     /// The node's network; without one, Docker connects all Pods.
@@ -138,16 +150,31 @@ pub(super) enum Answer {
     Exceeded(String),
 }
 
+/// Whether the worker's view of its Pod still holds after an action. Reading a Pod lists all of the node's containers.
+enum Seen {
+    Current,
+    Outdated,
+}
+
 /// See the module.
 pub struct Worker {
     pub(super) shared: Arc<Shared>,
     desired: watch::Receiver<Arc<Desired>>,
     wake: Arc<Notify>,
+    /// Notified when the Pod's turn in a queue has come, which is no reason to ask the engine.
+    turn: Arc<Notify>,
     pub(super) memory: Memory,
     tokens: PodTokens,
     renewal: Option<AbortOnDropHandle<()>>,
     saved: persisting::Saved,
     pub(super) seen: Observed,
+    interruptions: Interruptions,
+    /// Containers that the node could not start. They are no attempts.
+    void: BTreeSet<String>,
+    /// Paused containers, and when to unpause them.
+    paused: BTreeMap<String, Timestamp>,
+    /// Containers that failed their probes during a fault of the node. They are not ready, but are not restarted.
+    pardoned: BTreeSet<String>,
     probers: BTreeMap<String, Prober>,
     /// The image that each container's pull and back-off are about.
     images: BTreeMap<String, String>,
@@ -176,11 +203,16 @@ impl Worker {
             shared,
             desired,
             wake,
+            turn: Arc::default(),
             memory: Memory::default(),
             tokens: PodTokens::default(),
             renewal: None,
             saved: persisting::Saved::default(),
             seen: Observed::default(),
+            interruptions: Interruptions::default(),
+            void: BTreeSet::new(),
+            paused: BTreeMap::new(),
+            pardoned: BTreeSet::new(),
             probers: BTreeMap::new(),
             images: BTreeMap::new(),
             pulls: BTreeMap::new(),
@@ -209,7 +241,9 @@ impl Worker {
         self.load_checkpoint().await;
         let docker = self.shared.engine.docker.clone();
         loop {
-            if look {
+            let is_woken = self.wake.notified().now_or_never().is_some();
+            // Probes may wake the worker far more often than that.
+            if look || is_woken || looked.elapsed() >= RESYNC {
                 Box::pin(self.observe()).await;
                 let desired = self.latest();
                 outage::unless_hung(&docker, Box::pin(self.hold_anonymous_volumes(&desired))).await;
@@ -225,6 +259,7 @@ impl Worker {
             }
             self.renew_tokens(&desired);
             let probe_wake = self.probe(&desired);
+            let pause_wake = outage::unless_hung(&docker, Box::pin(self.unpause(&desired))).await.flatten();
             let now = self.now();
             let mut decision = decide(&desired, &self.seen, &self.memory, now);
             if let Some(verdict) = decision.verdict.clone() {
@@ -256,7 +291,7 @@ impl Worker {
                 self.release_cgroup();
             }
             let is_graceful = is_graceful_deletion(&desired, &self.memory);
-            let waited = self.shared.throttle.admit(&mut decision.actions, is_graceful, &mut self.ticket, &self.wake);
+            let waited = self.shared.throttle.admit(&mut decision.actions, is_graceful, &mut self.ticket, &self.turn);
             extend_grace(&mut self.memory, waited.unwrap_or_default());
             if decision.actions == [Action::CleanUp] {
                 match self.shared.engine.clean_up(desired.uid()).await {
@@ -278,21 +313,20 @@ impl Worker {
                 continue;
             }
             if decision.actions.is_empty() {
-                let wake_at = [decision.wake_at, probe_wake].into_iter().flatten().min();
-                // Probes may wake it far more often than that.
-                look = self.wait(&desired, wake_at).await || looked.elapsed() >= RESYNC;
+                let wake_at = [decision.wake_at, probe_wake, pause_wake].into_iter().flatten().min();
+                look = self.wait(&desired, wake_at).await;
                 continue;
             }
+            look = false;
             for action in decision.actions {
-                let Some(done) = outage::unless_hung(&docker, Box::pin(self.act(&desired, action))).await else {
-                    break;
-                };
+                let done = outage::unless_hung(&docker, Box::pin(self.act(&desired, action))).await;
+                look |= !matches!(done, Some(Ok(Seen::Current)));
+                let Some(done) = done else { break };
                 if let Err(error) = done {
                     tracing::warn!(pod = desired.full_name(), error = message(&error), "Pod sync failed");
                     sleep(ENGINE_PAUSE).await;
                 }
             }
-            look = true;
         }
     }
 
@@ -304,6 +338,7 @@ impl Worker {
         });
         let answer = tokio::select! {
             () = self.wake.notified() => return true,
+            () = self.turn.notified() => return false,
             changed = self.desired.changed() => {
                 // The manager never drops a sender before its worker has ended.
                 return changed.is_err();
@@ -313,13 +348,14 @@ impl Worker {
         };
         if let Some(answer) = answer {
             let docker = self.shared.engine.docker.clone();
-            return outage::unless_hung(&docker, Box::pin(self.take(desired, answer))).await.is_none();
+            return outage::unless_hung(&docker, Box::pin(self.take(desired, answer, false))).await.is_none();
         }
         false
     }
 
     fn report(&mut self, desired: &Desired, decision: &Decision, now: Timestamp) {
-        let built = status::build(desired, &self.seen, &self.memory, decision, &self.shared.facts.host_ip, now);
+        let mut built = status::build(desired, &self.seen, &self.memory, decision, &self.shared.facts.host_ip, now);
+        self.interruptions.show(desired, &self.seen, &mut built);
         if !desired.removed {
             let update = PodStatusUpdate {
                 namespace: desired.namespace().to_owned(),
@@ -344,6 +380,14 @@ impl Worker {
     }
 
     pub(super) fn tell(&self, desired: &Desired, kind: &str, reason: &str, message: &str, path: &str) {
-        self.shared.outbox.pod_event([desired.namespace(), desired.name(), desired.uid()], kind, reason, message, path);
+        if !desired.namespace().is_empty() {
+            self.shared.outbox.pod_event(
+                [desired.namespace(), desired.name(), desired.uid()],
+                kind,
+                reason,
+                message,
+                path,
+            );
+        }
     }
 }

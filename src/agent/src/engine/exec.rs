@@ -91,6 +91,8 @@ pub(crate) async fn run_created(
                 pid = overrun(engine, &exec, limit) => {
                     if let Some(pid) = pid? {
                         if let Err(error) = terminate(container, pid).await {
+                            // It may have ended in time, and containerd has not said so.
+                            engine.docker.top_processes(container, None).await?;
                             tracing::warn!(container, %error, "cannot kill a probe that timed out");
                         }
                         return Err(ExecError::Timeout(limit));
@@ -105,9 +107,21 @@ pub(crate) async fn run_created(
         }
     };
     if code != 0 {
-        return Ok((code, engine.redact(container, &output).await));
+        let text = engine.redact(container, &output).await;
+        if is_engine_error(code, &output) && engine.docker.inspect_exec(&exec).await?.pid.unwrap_or(0) == 0 {
+            return Err(Error::DockerStreamError { error: text }.into());
+        }
+        return Ok((code, text));
     }
     Ok((code, String::from_utf8_lossy(&output).into_owned()))
+}
+
+/// Docker reports any failure to start a command as exit code 126 or 128, with its error as the output. It is the
+/// container's only if the OCI runtime got as far as the container's process, as when the program is missing.
+fn is_engine_error(code: i64, output: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(output);
+    let is_of_process = ["container process", "executable file"].iter().any(|words| text.contains(words));
+    matches!(code, 126..=128) && !is_of_process
 }
 
 async fn finish(engine: &Engine, exec: &str, output: &mut Vec<u8>) -> Result<i64, Error> {
@@ -181,4 +195,22 @@ fn leaves(leader: Pid) -> std::io::Result<Vec<Pid>> {
     };
     let members: Vec<_> = std::fs::read_dir("/proc")?.flatten().filter_map(with_parent).collect();
     Ok(members.iter().map(|(pid, _)| *pid).filter(|pid| members.iter().all(|(_, parent)| parent != pid)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_engine_error;
+
+    #[test]
+    fn only_an_error_about_the_process_is_the_containers() {
+        for (code, output, expected) in [
+            (126, r#"Unavailable: connection error: desc = "transport: Error while dialing: timeout""#, true),
+            (126, "OCI runtime exec failed: write /tmp/runc-process1: no space left on device", true),
+            (127, r#"OCI runtime exec failed: unable to start container process: exec: "a": not found"#, false),
+            (126, "OCI runtime exec failed: container_linux.go:380: starting container process caused: exec", false),
+            (1, "connection refused", false),
+        ] {
+            assert_eq!(is_engine_error(code, output.as_bytes()), expected, "{output}");
+        }
+    }
 }

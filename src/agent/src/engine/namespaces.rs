@@ -21,6 +21,8 @@ pub const NET: &str = "net";
 pub const IPC: &str = "ipc";
 pub const SHM: &str = "shm";
 pub const HOSTNAME: &str = "hostname";
+/// A directory in which `tools/shim.sh` notes the containers that it has started.
+const STARTED: &str = "started";
 const RECORD: &str = "record.json";
 /// In a Pod's directory.
 const SANDBOXES: &str = "sandboxes";
@@ -34,7 +36,7 @@ pub fn is_mounted(id: &str) -> bool {
 }
 
 /// What Docker would know of a sandbox container.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record {
     pub attempt: u32,
@@ -44,6 +46,9 @@ pub struct Record {
     pub created: String,
     /// The process whose end would have ended a sandbox container.
     pub dockerd: String,
+    /// Whether that process leaves containers running when it ends.
+    #[serde(default)]
+    pub live_restore: bool,
 }
 
 /// A sandbox as it was found.
@@ -81,6 +86,7 @@ impl Mounts {
             fs::write(dir.join(RECORD), serde_json::to_vec(&record)?)?;
             fs::write(dir.join(HOSTNAME), format!("{hostname}\n"))?;
             fs::set_permissions(dir.join(HOSTNAME), Permissions::from_mode(0o644))?;
+            fs::create_dir(dir.join(STARTED))?;
             fs::create_dir(dir.join(SHM))?;
             let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
             let options = format!("mode=1777,size={shm_bytes}");
@@ -112,6 +118,14 @@ impl Mounts {
         let bytes = serde_json::to_vec(record)?;
         self.blocking(move |dir| barque_process::files::write(&dir.join(RECORD), &bytes).map_err(|error| error.source))
             .await
+    }
+
+    /// Drops the note of a container that has been removed.
+    pub async fn forget(&self, container: &str) -> io::Result<()> {
+        match tokio::fs::remove_file(self.0.join(STARTED).join(container)).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Ends it, and keeps its record. Containers that run keep their namespaces.

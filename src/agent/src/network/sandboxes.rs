@@ -12,6 +12,7 @@ use bollard::models::ContainerCreateBody;
 use super::{Mode, Network, engine_error};
 use crate::engine::labels;
 use crate::engine::namespaces::is_mounted;
+use crate::engine::reading::Reading;
 use crate::pods::model::{Desired, Observed};
 use crate::pods::ports::published;
 
@@ -88,9 +89,14 @@ impl Network {
 
     /// Looks at a Pod's containers. Dead sandboxes lose their addresses, and one whose
     /// set-up was interrupted is ended before anything can start in it.
-    pub async fn observe(&self, desired: &Desired, known: &Observed) -> Result<Observed, Error> {
+    pub(crate) async fn read(&self, desired: &Desired, known: &Observed) -> Result<Reading, Error> {
         let (engine, uid) = (&self.engine, desired.uid());
-        let mut seen = engine.observe(uid, known).await?;
+        let mut reading = engine.read(uid, known).await?;
+        // A sandbox that was started by hand must not pass for the Pod's, and cost the real one its address.
+        if !reading.revived.is_empty() {
+            return Ok(reading);
+        }
+        let seen = &reading.seen;
         if let Some(sandbox) = seen.live_sandbox().filter(|it| it.ips.is_empty() && !desired.host_network())
             && (is_mounted(&sandbox.id)
                 || engine
@@ -104,10 +110,10 @@ impl Network {
             } else {
                 engine.kill(&sandbox.id, "SIGKILL").await?;
             }
-            seen = engine.observe(uid, known).await?;
+            reading = engine.read(uid, known).await?;
         }
-        self.detach(uid, seen.live_sandbox().map(|sandbox| sandbox.id.as_str())).await;
-        Ok(seen)
+        self.detach(uid, reading.seen.live_sandbox().map(|sandbox| sandbox.id.as_str())).await;
+        Ok(reading)
     }
 
     /// Frees what no Pod's worker did, and replaces sandboxes that lost their network.

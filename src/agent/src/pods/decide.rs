@@ -335,7 +335,8 @@ fn run(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp, deci
                     continue;
                 }
                 match here.map(|record| (record, &record.state)) {
-                    Some((_, RunState::Exited(exit))) if exit.code == 0 && !exit.start_error => {}
+                    Some((record, RunState::Exited(exit)))
+                        if exit.code == 0 && !exit.start_error && !memory.unhealthy.contains(&record.id) => {}
                     Some((record, RunState::Running { .. })) => {
                         may_go_on = false;
                         check(desired, kind, container, record, memory, now, decision);

@@ -11,6 +11,7 @@ pub mod env_file;
 pub mod expand;
 pub mod files;
 pub(crate) mod history;
+pub(crate) mod interruption;
 pub mod logged;
 pub mod messages;
 pub mod model;

@@ -468,7 +468,7 @@ pub struct Verdict {
 impl Verdict {
     /// Whether the node ended the Pod for its own sake, not for the Pod's limits or on admission.
     pub(crate) fn is_disruption(&self) -> bool {
-        self.reason == barque_eviction::shutdown::REASON
+        [barque_eviction::shutdown::REASON, barque_api::stuck::INTERRUPTED].contains(&self.reason.as_str())
             || (self.reason == EVICTED && self.message.starts_with(barque_eviction::pods::LOW_ON_RESOURCE))
     }
 }
@@ -539,8 +539,8 @@ pub struct Memory {
     pub kills: BTreeMap<String, Kill>,
     /// When containers (by id) last got SIGKILL.
     pub forced_at: BTreeMap<String, Timestamp>,
-    /// Containers (by id) that failed a probe or hook under `OnFailure`: they start
-    /// again whatever their exit code.
+    /// Containers (by id) that start again whatever their exit code: they were interrupted,
+    /// or failed a probe or hook under `OnFailure`.
     pub unhealthy: BTreeSet<String>,
     /// Containers (by id) whose preStop hook runs.
     pub pre_stop: BTreeSet<String>,

@@ -170,6 +170,15 @@ impl Prober {
         }
     }
 
+    /// Takes back a verdict against the container, and returns whether there was one. Failures count from 0 again.
+    pub(crate) fn pardon(&mut self) -> bool {
+        let was_condemned = self.results.failed.take().is_some();
+        for (_, track) in self.tracks.iter_mut().filter(|(kind, _)| was_condemned && *kind != ProbeKind::Readiness) {
+            track.failures = 0;
+        }
+        was_condemned
+    }
+
     /// Takes the result of a probe.
     pub fn answer(&mut self, container: &Container, kind: ProbeKind, success: bool, now: Timestamp) {
         let Some(probe) = kind.of(container) else { return };
@@ -286,6 +295,17 @@ mod tests {
         prober.answer(&container, ProbeKind::Liveness, false, at(1));
         assert_eq!(prober.results().failed.as_ref().map(|f| f.probe), Some("liveness"));
         assert!(prober.due(&container, at(99)).0.is_empty());
+    }
+
+    #[test]
+    fn a_pardoned_container_is_probed_again_from_zero() {
+        let container = container();
+        let mut prober = Prober::new(&container, at(0)).expect("has probes");
+        for pardoned in [false, true, false, true] {
+            prober.answer(&container, ProbeKind::Startup, false, at(1));
+            assert_eq!(prober.pardon(), pardoned);
+        }
+        assert_eq!(kinds(&prober.due(&container, at(9)).0), [ProbeKind::Startup]);
     }
 
     #[test]

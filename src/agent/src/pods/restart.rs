@@ -1,9 +1,8 @@
 //! The annotation `barque.dev/restart`: Compose's restart policies, for Pods that
 //! Kubernetes allows only `Always`.
 //!
-//! It makes an exit final only within one sandbox. A reboot or a restart of Docker
-//! ends the sandbox too, so what they stop always starts again. The Pod stays
-//! `Running`, or its controller would replace it.
+//! It makes an exit final only within one sandbox, and never an interruption. The Pod
+//! stays `Running`, or its controller would replace it.
 
 use barque_api::k8s_openapi::api::core::v1::Container;
 
@@ -15,6 +14,11 @@ const RESTART: &str = "barque.dev/restart";
 /// Marks a replacement Pod that did not wait for its dependencies.
 const REPLACEMENT: &str = "barque.dev/replacement";
 
+/// The `N` of `on-failure:N`.
+pub(super) fn failure_limit(desired: &Desired) -> Option<u32> {
+    desired.pod.metadata.annotations.as_ref()?.get(RESTART)?.strip_prefix("on-failure:")?.parse().ok()
+}
+
 /// Whether a main container has exited for good.
 pub(super) fn stays_stopped(
     desired: &Desired,
@@ -25,7 +29,8 @@ pub(super) fn stays_stopped(
 ) -> bool {
     let Some(annotations) = &desired.pod.metadata.annotations else { return false };
     let (Some(policy), Some(exit)) = (annotations.get(RESTART), record.exit()) else { return false };
-    let is_own_exit = record.sandbox == sandbox.id && !exit.start_error && !exit.is_lost();
+    let is_own_exit =
+        record.sandbox == sandbox.id && !exit.start_error && !exit.is_lost() && !memory.unhealthy.contains(&record.id);
     let is_changed = record.spec_hash != spec_hash(container) || memory.resized.contains(&record.id);
     if desired.restart_policy() != "Always" || !is_own_exit || is_changed {
         return false;
@@ -38,7 +43,7 @@ pub(super) fn stays_stopped(
     let most_restarts = match policy.as_str() {
         "no" => Some(0),
         "on-failure" => Some(u32::MAX),
-        other => other.strip_prefix("on-failure:").and_then(|most| most.parse::<u32>().ok()),
+        _ => failure_limit(desired),
     };
     most_restarts.is_some_and(|most| exit.code == 0 || (record.restarts >= most && !is_recovering))
 }

@@ -191,7 +191,7 @@ impl Context<'_> {
             }
             RunState::Exited(exit) => {
                 let state = terminated(&record.id, exit);
-                status.ready = kind == Kind::Init && exit.code == 0;
+                status.ready = kind == Kind::Init && exit.code == 0 && !self.memory.unhealthy.contains(&record.id);
                 match self.waiting_after(kind, container, exit) {
                     Some(waiting) => {
                         status.last_state = Some(state);
@@ -292,11 +292,8 @@ impl Context<'_> {
             .cloned()
             .or(pull)
             .or_else(|| self.memory.starts.get(name).map(|failure| failure.waiting.clone()))
-            // Under `OnFailure` the API server would take a reported exit code 0 as final.
-            .or_else(|| {
-                (unhealthy && exit.code == 0)
-                    .then(|| Waiting { reason: "ContainerCreating".to_owned(), message: String::new() })
-            })
+            // The exit is no result. Under `OnFailure` the API server would take a reported code 0 as final.
+            .or_else(|| unhealthy.then(|| Waiting { reason: "ContainerCreating".to_owned(), message: String::new() }))
     }
 
     fn phase(&self, init: &[ContainerStatus], main: &[ContainerStatus], condemned: bool) -> &'static str {
@@ -364,7 +361,7 @@ impl Context<'_> {
         match () {
             () if stopped == 0 => "Pending",
             () if may_restart => "Running",
-            () if succeeded == stopped => "Succeeded",
+            () if succeeded == stopped && !condemned => "Succeeded",
             () => "Failed",
         }
     }

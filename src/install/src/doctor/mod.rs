@@ -208,10 +208,16 @@ pub async fn examine(
     Ok(report)
 }
 
-/// Either kind works. `None` until an agent has chosen one.
+/// Either kind works, but a failed trial is a fault of the machine. `None` until an agent has chosen one.
 fn sandbox(data_dir: &Path) -> Option<Finding> {
-    match barque_agent::docker::stored_sandbox_kind(data_dir) {
-        Ok(kind) => Some(Finding::ok("sandbox", format!("new sandboxes are {kind}"))),
+    use barque_agent::docker::{has_failed_sandbox_trial, stored_sandbox_kind};
+    match stored_sandbox_kind(data_dir).and_then(|kind| Ok((kind, has_failed_sandbox_trial(data_dir)?))) {
+        Ok((kind, false)) => Some(Finding::ok("sandbox", format!("new sandboxes are {kind}"))),
+        Ok((kind, true)) => Some(Finding::warn(
+            "sandbox",
+            format!("new sandboxes are {kind}"),
+            "see `journalctl -u docker -u containerd`; the agent tries again within 10 minutes, and when it restarts",
+        )),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         Err(error) => Some(Finding::warn("sandbox", format!("cannot read the agent's choice: {error}"), "see its log")),
     }

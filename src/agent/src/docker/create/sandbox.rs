@@ -8,7 +8,7 @@ use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType, PortBin
 
 use super::resources::OOM_SANDBOX;
 use super::security::Context;
-use super::{log_config, runtime};
+use super::{log_config, runtime, stop_timeout};
 use crate::docker::pause;
 use crate::engine::{Site, labels};
 use crate::hosts::hostname;
@@ -60,7 +60,11 @@ pub fn sandbox(
         mounts: Some(mounted.iter().map(|(name, target)| keep_mounted(name, target)).collect()),
         ..HostConfig::default()
     };
+    // The end of their PID 1 would kill the containers. So it ignores Docker's signal, and is killed when they are.
+    let is_init = spec.share_process_namespace == Some(true);
     Ok(ContainerCreateBody {
+        stop_signal: is_init.then(|| "SIGCONT".to_owned()),
+        stop_timeout: is_init.then(|| stop_timeout(desired)),
         image: Some(pause::IMAGE.to_owned()),
         entrypoint: Some(vec![pause::COMMAND.to_owned()]),
         user: Some(USER.to_owned()),

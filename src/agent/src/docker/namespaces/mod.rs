@@ -42,6 +42,8 @@ struct Verdict {
     passed: Option<Passed>,
     /// The trial has failed, and not for a passing reason such as a full disk.
     is_refusal: bool,
+    /// The engine was expected to pass.
+    is_fault: bool,
     text: String,
 }
 
@@ -51,6 +53,7 @@ pub(super) struct Namespaces {
     is_enabled: AtomicBool,
     /// Locked during a trial.
     verdict: Mutex<Option<Verdict>>,
+    pub live_restore: lifetime::LiveRestore,
 }
 
 impl Namespaces {
@@ -92,17 +95,18 @@ impl Namespaces {
             Ok(_) => "mounted namespaces".to_owned(),
             Err(obstacle) => format!("containers: {}", chain(obstacle).replace('\n', " ")),
         };
+        let is_fault = !matches!(result, Ok(_) | Err(Obstacle::Unsupported(_)));
         if verdict.as_ref().is_none_or(|known| known.text != text) {
-            publish(&host.engine.data_dir, &text).await;
+            publish(&host.engine.data_dir, &text, is_fault).await;
         }
         let has_failed_before = verdict.as_ref().is_some_and(|it| it.daemon == daemon && it.passed.is_none());
         let is_refusal = match result {
-            Err(Obstacle::Unsupported(_)) => daemon.is_some(),
+            Err(Obstacle::Unsupported(_) | Obstacle::Wrong(_)) => daemon.is_some(),
             Err(Obstacle::Engine(_)) => has_failed_before,
             _ => false,
         };
         let passed = result.ok();
-        *verdict = Some(Verdict { daemon, at: Instant::now(), passed: passed.clone(), is_refusal, text });
+        *verdict = Some(Verdict { daemon, at: Instant::now(), passed: passed.clone(), is_refusal, is_fault, text });
         passed
     }
 }
@@ -120,10 +124,19 @@ fn verdict_file(data_dir: &Path) -> PathBuf {
     data_dir.join(NAMESPACES).join("verdict")
 }
 
-async fn publish(data_dir: &Path, kind: &str) {
+fn fault_file(data_dir: &Path) -> PathBuf {
+    data_dir.join(NAMESPACES).join("trial-failed")
+}
+
+async fn publish(data_dir: &Path, kind: &str, is_fault: bool) {
     tracing::info!(kind, "chose the kind of new sandboxes");
     let (dir, file, text) = (data_dir.join(NAMESPACES), verdict_file(data_dir), kind.to_owned());
-    let written = aside(move || std::fs::create_dir_all(dir).and_then(|()| std::fs::write(file, text)));
+    let fault = fault_file(data_dir);
+    let written = aside(move || {
+        std::fs::create_dir_all(dir)?;
+        if is_fault { std::fs::write(fault, "") } else { barque_mounts::remove_tree(&fault) }?;
+        std::fs::write(file, text)
+    });
     if let Err(error) = written.await {
         tracing::warn!(%error, "cannot record the kind of new sandboxes for barque doctor");
     }
@@ -132,6 +145,11 @@ async fn publish(data_dir: &Path, kind: &str) {
 /// What kind of sandbox the agent of a data directory last chose for new Pods, and why; text for an operator.
 pub fn stored_sandbox_kind(data_dir: &Path) -> io::Result<String> {
     std::fs::read_to_string(verdict_file(data_dir))
+}
+
+/// Whether the reason in [`stored_sandbox_kind`] is a trial container that failed, and not a setting or a version.
+pub fn has_failed_sandbox_trial(data_dir: &Path) -> io::Result<bool> {
+    fault_file(data_dir).try_exists()
 }
 
 async fn restore_shim(data_dir: &Path) -> io::Result<()> {
@@ -168,10 +186,16 @@ impl DockerRuntime {
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
             let shared = &runtime.shared;
             if !is_enabled {
-                publish(&shared.engine.data_dir, "containers: mountNamespaces is off").await;
+                publish(&shared.engine.data_dir, "containers: mountNamespaces is off", false).await;
             }
             loop {
                 shared.namespaces.judge(shared.trial_host(), RETRY_PERIOD).await;
+                // The cause may keep every container from starting, which no Pod should have to find out.
+                let failed_at =
+                    shared.namespaces.verdict.lock().await.as_ref().filter(|it| it.is_fault).map(|it| it.at);
+                if let Some(at) = failed_at {
+                    shared.try_start(at.elapsed()).await;
+                }
                 sleep(UPKEEP_PERIOD).await;
                 if let Err(error) = runtime.keep_shim().await {
                     tracing::warn!(%error, "cannot restore containerd-shim-barque-v2");

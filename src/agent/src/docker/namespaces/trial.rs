@@ -57,6 +57,8 @@ impl Daemon {
 pub(super) enum Obstacle {
     #[error("{0}")]
     Unsupported(&'static str),
+    #[error("{0}")]
+    Wrong(&'static str),
     #[error("the trial container timed out")]
     Timeout,
     #[error("the trial container failed")]
@@ -69,6 +71,10 @@ pub(super) enum Obstacle {
 
 fn require(holds: bool, otherwise: &'static str) -> Result<(), Obstacle> {
     if holds { Ok(()) } else { Err(Obstacle::Unsupported(otherwise)) }
+}
+
+fn verify(holds: bool, otherwise: &'static str) -> Result<(), Obstacle> {
+    if holds { Ok(()) } else { Err(Obstacle::Wrong(otherwise)) }
 }
 
 fn has_systemd_driver(info: &SystemInfo) -> bool {
@@ -133,17 +139,17 @@ pub(super) async fn run(host: &Host<'_>, daemon: &Daemon) -> Result<i64, Obstacl
 
     let seen = engine.docker.inspect_container(&id, None).await?;
     let pid = seen.state.and_then(|state| u32::try_from(state.pid?).ok());
-    let pid = pid.ok_or(Obstacle::Unsupported("the trial container has no process"))?;
+    let pid = pid.ok_or(Obstacle::Wrong("the trial container has no process"))?;
     for kind in [NET, IPC] {
         let theirs = tokio::fs::metadata(format!("/proc/{pid}/ns/{kind}")).await?;
         let ours = tokio::fs::metadata(mounts.0.join(kind)).await?;
-        require(theirs.ino() == ours.ino(), "the trial container ran in other namespaces")?;
+        verify(theirs.ino() == ours.ino(), "the trial container ran in other namespaces")?;
     }
-    require(aside(move || Ok(group.processes().contains(&pid))).await?, "the trial container ran outside its cgroup")?;
+    verify(aside(move || Ok(group.processes().contains(&pid))).await?, "the trial container ran outside its cgroup")?;
     if has_systemd_driver(&info) {
         // runc then runs through the script, and any warning of the shell corrupts its output.
         let listed = engine.docker.top_processes(&id, None).await?.processes;
-        require(listed.is_some_and(|all| !all.is_empty()), "Docker lists no process of the trial container")?;
+        verify(listed.is_some_and(|all| !all.is_empty()), "Docker lists no process of the trial container")?;
     }
     let shm_bytes = seen.host_config.and_then(|config| config.shm_size).filter(|bytes| *bytes > 0);
     shm_bytes.ok_or(Obstacle::Unsupported("Docker reports no size for /dev/shm"))

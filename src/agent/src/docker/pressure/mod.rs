@@ -58,7 +58,13 @@ impl Manager {
         let socket = runtime.shared.site.read().docker.socket.clone();
         // The commit is "N/A" while containerd is stopped.
         let has_containerd = info.containerd_commit.iter().flat_map(|it| &it.id).any(|id| !id.is_empty());
-        let fitness = Fitness::new(&options.data_dir, &engine_dirs, &socket, has_containerd);
+        let fitness = Fitness::new(
+            &options.data_dir,
+            &engine_dirs,
+            &socket,
+            has_containerd,
+            Arc::clone(&runtime.shared.is_unfit),
+        );
         let conditions = node.status.get_or_insert_default().conditions.get_or_insert_default();
         conditions.insert(0, fitness.condition(runtime.shared.engine.world.now()));
         if options.eviction.enabled {
@@ -94,7 +100,7 @@ impl Manager {
         let work = async {
             tokio::join!(
                 self.watch_engine(),
-                self.fitness.run(&self.runtime.shared.engine.docker, &self.runtime.starts, on_runtime),
+                self.fitness.run(&self.runtime.shared, &self.runtime.starts, on_runtime),
                 self.report_conditions(&member),
                 // Apart, because memory cannot wait while a disk is measured and cleaned.
                 self.relieve(&member, &[Condition::Memory, Condition::Pid]),

@@ -1,24 +1,40 @@
 //! Carries out decisions.
 
+use barque_api::stuck::Stuck;
+
+use super::start::Start;
 use super::*;
+use crate::engine::namespaces::Mounts;
 
 impl Worker {
-    pub(super) async fn act(&mut self, desired: &Desired, action: Action) -> Result<(), bollard::errors::Error> {
+    pub(super) async fn act(&mut self, desired: &Desired, action: Action) -> Result<Seen, bollard::errors::Error> {
         let engine = self.shared.engine.clone();
         match action {
             Action::WriteVolumes => {
                 self.write_volumes(desired).await;
-                Ok(())
+                return Ok(if matches!(self.memory.volumes, Volumes::Ready(_)) {
+                    Seen::Current
+                } else {
+                    Seen::Outdated
+                });
             }
             Action::CreateSandbox { attempt, changed } => {
                 self.create_sandbox(desired, attempt, changed).await;
+                self.suspect_node(self.memory.sandbox.as_ref()).await;
+                if !changed
+                    && let [sandbox] = &engine.mounted_sandboxes(desired.uid()).await?[..]
+                    && self.memory.sandbox.is_none()
+                {
+                    self.seen.sandbox = Some(sandbox.clone());
+                    return Ok(Seen::Current);
+                }
                 Ok(())
             }
             Action::Start { name, restarts, backoff_seconds } => {
-                if !self.check_volumes(desired).await {
-                    return Ok(());
+                if self.check_volumes(desired).await {
+                    return self.start_and_judge(desired, &name, restarts, backoff_seconds).await;
                 }
-                self.start(desired, &name, restarts, backoff_seconds).await
+                Ok(())
             }
             Action::Kill { id, name, .. } if self.memory.kills.contains_key(&id) => {
                 self.signal(desired, &id, &name).await
@@ -38,7 +54,13 @@ impl Worker {
                 self.detach(desired).await;
                 engine.kill(&id, "SIGKILL").await
             }
-            Action::Remove { id } => self.shared.timed("remove_container", engine.remove(&id)).await,
+            Action::Remove { id } => {
+                self.shared.timed("remove_container", engine.remove(&id)).await?;
+                if let Some(mounts) = self.seen.live_sandbox().and_then(|it| Mounts::of(&engine.data_dir, &it.id)) {
+                    mounts.forget(&id).await?;
+                }
+                Ok(())
+            }
             Action::TellBackOff { name, restarts } => {
                 if let Some((kind, _)) = desired.container(&name) {
                     let text = format!("Back-off restarting failed container {name} in pod {}", desired.full_name());
@@ -62,5 +84,33 @@ impl Worker {
             }
             Action::CleanUp => Ok(()),
         }
+        .map(|()| Seen::Outdated)
+    }
+
+    async fn start_and_judge(
+        &mut self,
+        desired: &Desired,
+        name: &str,
+        restarts: u32,
+        backoff_seconds: u32,
+    ) -> Result<Seen, bollard::errors::Error> {
+        match self.start(desired, name, restarts, backoff_seconds).await? {
+            Start::Running(id) => {
+                // For the engine's own times, which any later reading will have.
+                let fresh = self.shared.engine.read_container(&id).await?.filter(ContainerRecord::running);
+                if let Some((record, fresh)) = self.seen.containers.iter_mut().find(|it| it.id == id).zip(fresh) {
+                    *record = fresh;
+                    self.hold_anonymous_volumes(desired).await;
+                    return Ok(Seen::Current);
+                }
+            }
+            Start::Failed(id) => self.judge_failed_start(name, id).await,
+            Start::Postponed => {
+                let failure = self.memory.starts.get(name);
+                let is_create = |it: &&Failure| Stuck::parse(&it.waiting.reason) == Some(Stuck::CreateContainerError);
+                self.suspect_node(failure.filter(is_create)).await;
+            }
+        }
+        Ok(Seen::Outdated)
     }
 }

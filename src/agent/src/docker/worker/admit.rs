@@ -60,9 +60,11 @@ impl Worker {
         self.memory.probes.retain(|id, _| running(id));
         self.memory.hooked.retain(running);
         self.memory.pre_stop.retain(running);
+        self.pardoned.retain(running);
         let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
         self.memory.resized.retain(exists);
         self.memory.unhealthy.retain(exists);
+        self.void.retain(exists);
         self.memory.forced_at.retain(|id, _| running(id));
         self.memory.not_resized.retain(|id, _| running(id));
         self.cancel_stale_pulls(desired);

@@ -64,7 +64,11 @@ impl Worker {
         desired: &Desired,
         id: &str,
     ) -> Result<(), bollard::errors::Error> {
+        self.shared.own_starts.lock().insert(id.to_owned());
         let started = self.shared.engine.start(id).await;
+        if started.is_err() {
+            self.shared.own_starts.lock().remove(id);
+        }
         if matches!(started, Ok(()) | Err(bollard::errors::Error::DockerResponseServerError { .. })) {
             self.shared.processes.ledger.settle(desired.uid(), id);
         }

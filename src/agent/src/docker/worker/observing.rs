@@ -1,16 +1,13 @@
 //! Reads a Pod's containers from the engine, and looks after the Pod for as long as
 //! that fails or hangs.
 
-use std::collections::HashMap;
-use std::sync::atomic::Ordering;
-
 use bollard::errors::Error;
-use bollard::query_parameters::EventsOptionsBuilder;
-use futures::StreamExt as _;
 
+use super::outside::NewExit;
 use super::*;
 use crate::docker::namespaces::lifetime;
 use crate::engine::namespaces::is_mounted;
+use crate::engine::reading::Reading;
 use crate::pods::history;
 
 impl Worker {
@@ -19,7 +16,8 @@ impl Worker {
         let (since, mut failed) = (Instant::now(), false);
         loop {
             let (shared, known) = (Arc::clone(&self.shared), self.seen.clone());
-            let mut reading = Box::pin(read(shared, self.latest(), known));
+            let view = View { known, void: self.void.clone(), is_first: self.memory.status.is_none() };
+            let mut reading = Box::pin(read(shared, self.latest(), view));
             let result = loop {
                 match tokio::time::timeout(ENGINE_PAUSE, &mut reading).await {
                     Ok(result) => break result,
@@ -27,9 +25,11 @@ impl Worker {
                 }
             };
             match result {
-                Ok(seen) => {
+                Ok((Reading { seen, paused, .. }, exits)) => {
                     self.log_exits(&seen);
                     self.seen = seen;
+                    self.classify(exits);
+                    self.note_paused(paused);
                     break;
                 }
                 Err(_) if failed => {}
@@ -47,7 +47,10 @@ impl Worker {
             self.group_oom_kills(&record.id);
         }
         // A recovering engine may call a dead container running for a moment.
-        if !self.memory.dead.is_empty() || self.shared.processes.is_runtime_down.load(Ordering::Relaxed) {
+        if !self.memory.dead.is_empty()
+            || !self.paused.is_empty()
+            || self.shared.processes.is_runtime_down.load(Ordering::Relaxed)
+        {
             self.find_dead(false).await;
         }
         if self.memory.status.is_none() {
@@ -70,7 +73,7 @@ impl Worker {
         let docker = self.shared.engine.docker.clone();
         for _ in 0..self.answers.1.len() {
             let Ok(answer) = self.answers.1.try_recv() else { break };
-            outage::unless_hung(&docker, Box::pin(self.take(&desired, answer))).await;
+            outage::unless_hung(&docker, Box::pin(self.take(&desired, answer, true))).await;
         }
         self.find_dead(is_down).await;
         self.renew_tokens(&desired);
@@ -94,47 +97,78 @@ impl Worker {
             running().filter(|it| self.memory.probes.get(&it.id).is_some_and(|probes| probes.failed.is_some()));
         let all_are_gone = is_certain && scan.is_some() && !running().any(|it| alive.contains(&it.id));
         let sandboxes = running().filter(|_| all_are_gone).map(|record| record.sandbox.clone());
-        self.memory.dead = dead.chain(condemned).map(|record| record.id.clone()).chain(sandboxes).collect();
+        let stalled = running().filter(|it| self.paused.contains_key(&it.id) || self.pardoned.contains(&it.id));
+        let unready = dead.chain(condemned).chain(stalled).map(|record| record.id.clone());
+        self.memory.dead = unready.chain(sandboxes).collect();
     }
 }
 
-async fn read(shared: Arc<Shared>, desired: Arc<Desired>, mut known: Observed) -> Result<Observed, Error> {
+/// What a worker knows before a reading.
+struct View {
+    known: Observed,
+    /// See [`Worker::void`].
+    void: BTreeSet<String>,
+    /// Without a record of a container, its exit may then be old.
+    is_first: bool,
+}
+
+async fn read(shared: Arc<Shared>, desired: Arc<Desired>, view: View) -> Result<(Reading, Vec<NewExit>), Error> {
+    let View { mut known, void, is_first } = view;
     let mut fresh = list(&shared, &desired, &known).await?;
     let socket = shared.site.read().docker.socket.clone();
-    if lifetime::follow_docker(&shared.engine, socket, &fresh).await? {
+    let was_stopped =
+        lifetime::follow_docker(&shared.engine, socket, &shared.namespaces.live_restore, &fresh.seen).await?;
+    if was_stopped {
         fresh = list(&shared, &desired, &known).await?;
+    }
+    for record in fresh.seen.containers.iter_mut().filter(|record| void.contains(&record.id) && !record.running()) {
+        record.state = RunState::Created;
     }
     let before = known.clone();
     for record in &mut known.containers {
         if let RunState::Running { started_at } = record.state
-            && fresh.containers.iter().all(|other| other.id != record.id)
-            && let Some(exit) = exit_from_events(&shared.engine, &record.id, started_at).await
+            && fresh.seen.containers.iter().all(|other| other.id != record.id)
+            && let Some((code, at)) = shared.engine.ending(&record.id).await?.exit
         {
-            record.state = RunState::Exited(exit);
+            record.state = RunState::Exited(Exit::with_code(code, Some(started_at), at));
         }
     }
     let now = shared.engine.world.now();
-    let mut seen = history::merge(&known, fresh, now);
-    lifetime::kill_strays(lifetime::doubtful_exits(&before, &seen)).await?;
+    let mut seen = history::merge(&known, fresh.seen, now);
+    let had_strays = lifetime::kill_strays(lifetime::doubtful_exits(&before, &seen)).await?;
     shared.cgroups.oom_log.mark(&before, &mut seen, || shared.cgroups.pod(&desired), now);
-    Ok(seen)
-}
-
-async fn list(shared: &Shared, desired: &Desired, known: &Observed) -> Result<Observed, Error> {
-    match shared.network.get() {
-        Some(network) => network.observe(desired, known).await,
-        None => shared.engine.observe(desired.uid(), known).await,
+    let mut exits = Vec::new();
+    for record in seen.containers.iter().filter(|_| !desired.removed && !desired.deleting()) {
+        let old = before.containers.iter().find(|old| old.id == record.id);
+        let Some(exit) = record.exit().filter(|_| old.map_or(!is_first, |old| old.exit().is_none())) else { continue };
+        // A worker stops the sandbox only after it has seen every exit.
+        let lost_sandbox = seen.live_sandbox().is_none_or(|sandbox| sandbox.id != record.sandbox);
+        let is_outage = was_stopped || had_strays || lost_sandbox || exit.is_lost();
+        let was_requested = !is_outage && !exit.start_error && shared.engine.ending(&record.id).await?.was_requested;
+        exits.push(NewExit { id: record.id.clone(), is_outage, was_requested });
     }
+    Ok((Reading { seen, ..fresh }, exits))
 }
 
-/// How a removed container ended, if that is among the recent events the engine keeps.
-async fn exit_from_events(engine: &Engine, id: &str, started_at: Timestamp) -> Option<Exit> {
-    let now = engine.world.now();
-    let until = format!("{}.{:09}", now.as_second(), now.subsec_nanosecond());
-    let filters = HashMap::from([("container", vec![id]), ("event", vec!["die"])]);
-    let options = EventsOptionsBuilder::new().since("1").until(&until).filters(&filters).build();
-    let mut events = Box::pin(engine.docker.events(Some(options)));
-    let event = tokio::time::timeout(outage::HUNG, events.next()).await.ok()??.ok()?;
-    let code = event.actor?.attributes?.get("exitCode")?.parse().ok()?;
-    Some(Exit::with_code(code, Some(started_at), Timestamp::from_nanosecond(event.time_nano?.into()).ok()?))
+/// Reads the Pod, after killing what was started by hand. It gets no grace: its successor may be writing already.
+async fn list(shared: &Shared, desired: &Desired, known: &Observed) -> Result<Reading, Error> {
+    let mut is_again = false;
+    loop {
+        let reading = match shared.network.get() {
+            Some(network) => network.read(desired, known).await?,
+            None => shared.engine.read(desired.uid(), known).await?,
+        };
+        if reading.revived.is_empty() {
+            return Ok(reading);
+        }
+        if std::mem::replace(&mut is_again, true) {
+            sleep(ENGINE_PAUSE).await;
+        }
+        for id in &reading.revived {
+            tracing::warn!(pod = desired.full_name(), container = id, "killing a container that was started again");
+            shared.engine.kill(id, "SIGKILL").await?;
+        }
+        let text = "Killed a container that was started again in Docker: a Pod's container runs only once";
+        shared.outbox.pod_event([desired.namespace(), desired.name(), desired.uid()], "Warning", "Killing", text, "");
+    }
 }

@@ -99,7 +99,9 @@ impl Worker {
     ) -> Result<(), String> {
         let (id, mounts) = Mounts::allocate(&self.shared.engine.data_dir, desired.uid());
         let [start_time, created] = [start_time, self.now()].map(labels::time);
-        let record = Record { attempt, start_time, created, dockerd: passed.dockerd };
+        let live_restore =
+            self.shared.namespaces.live_restore.get(&self.shared.engine).await.map_err(|it| message(&it))?;
+        let record = Record { attempt, start_time, created, dockerd: passed.dockerd, live_restore };
         let mounting = mounts.create(record, self.nodename(desired)?, passed.shm_bytes);
         let started = self.shared.timed("run_podsandbox", mounting).await;
         // A stop for fencing that comes after this check finds the mounts.

@@ -13,7 +13,7 @@ use crate::docker::devices;
 use crate::docker::mounts::adapt::adapt;
 use crate::docker::mounts::populate::populate;
 use crate::engine::namespaces::Mounts;
-use crate::engine::{Engine, message, registry};
+use crate::engine::{Engine, is_status, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::env::secret_variables;
 use crate::pods::model::*;
@@ -22,6 +22,15 @@ use crate::pods::{compose, named_user};
 use crate::services::variables;
 use crate::volumes::Source;
 use crate::{hosts, resolv, volumes};
+
+/// How far a start got.
+pub(super) enum Start {
+    /// It waits, or has failed for a reason that is noted.
+    Postponed,
+    /// The engine could not start the container with this id, and the cause may lie with the node.
+    Failed(String),
+    Running(String),
+}
 
 impl Worker {
     /// Starts (the next attempt of) a container, as far as it gets: an image
@@ -32,9 +41,9 @@ impl Worker {
         name: &str,
         restarts: u32,
         backoff_seconds: u32,
-    ) -> Result<(), bollard::errors::Error> {
-        let Some((kind, container)) = desired.container(name) else { return Ok(()) };
-        let Some(sandbox) = self.seen.live_sandbox().cloned() else { return Ok(()) };
+    ) -> Result<Start, bollard::errors::Error> {
+        let Some((kind, container)) = desired.container(name) else { return Ok(Start::Postponed) };
+        let Some(sandbox) = self.seen.live_sandbox().cloned() else { return Ok(Start::Postponed) };
         let path = kind.field_path(name);
         let engine = self.shared.engine.clone();
         let namespaces = Mounts::of(&engine.data_dir, &sandbox.id);
@@ -44,11 +53,11 @@ impl Worker {
             && !desired.unconfirmed
         {
             // The engine has changed. The next sandbox is a container, but a held Pod would get none.
-            return engine.kill(&sandbox.id, "SIGKILL").await;
+            return engine.kill(&sandbox.id, "SIGKILL").await.map(|()| Start::Postponed);
         }
-        let Some(present) = self.image_for(desired, container, &path).await else { return Ok(()) };
+        let Some(present) = self.image_for(desired, container, &path).await else { return Ok(Start::Postponed) };
         if self.only_describe(desired, container, &present.id).await? {
-            return Ok(());
+            return Ok(Start::Postponed);
         }
         let image_id = registry::status_id(&present, container.image.as_deref());
         let mut facts = self.shared.facts.clone();
@@ -60,13 +69,13 @@ impl Worker {
         if let Err(problem) = create::security::Context::of(desired.spec(), container).check_user(image_user) {
             let problem = format!("{problem} (pod: \"{}\", container: {name})", desired.full_name());
             self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
-            return Ok(());
+            return Ok(Start::Postponed);
         }
         let grants = match devices::allocate_devices(self.shared.devices.get(), desired, kind, container).await {
             Ok(grants) => grants,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", error.text());
-                return Ok(());
+                return Ok(Start::Postponed);
             }
         };
         facts.services.extend(devices::variables(&grants));
@@ -78,7 +87,7 @@ impl Worker {
             Ok(resolved) => resolved,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
-                return Ok(());
+                return Ok(Start::Postponed);
             }
         };
         let filled = populate(&engine, support, desired, container, &present.id, &volumes, &environment);
@@ -86,14 +95,14 @@ impl Worker {
             Ok(warnings) => warnings.iter().for_each(|it| self.tell(desired, "Warning", "VolumeNotCopied", it, &path)),
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", error.0);
-                return Ok(());
+                return Ok(Start::Postponed);
             }
         }
         let termination_log = engine.termination_log(desired.uid(), name, restarts);
         let fallback = container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
         if let Err(error) = prepare_log(&termination_log, fallback).await {
             self.start_failed(desired, &path, name, "CreateContainerError", error.to_string());
-            return Ok(());
+            return Ok(Start::Postponed);
         }
         let domain = self.shared.site.read().cluster_domain.clone();
         let names = compose::own_names(&desired.pod, &self.shared.services.borrow());
@@ -101,7 +110,7 @@ impl Worker {
             Ok(path) => path,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", error.to_string());
-                return Ok(());
+                return Ok(Start::Postponed);
             }
         };
         let target = match desired.target_of(name) {
@@ -111,7 +120,7 @@ impl Worker {
                 None => {
                     let problem = format!("unable to find target container {target}");
                     self.start_failed(desired, &path, name, "CreateContainerConfigError", problem);
-                    return Ok(());
+                    return Ok(Start::Postponed);
                 }
             },
         };
@@ -132,7 +141,7 @@ impl Worker {
             Ok(body) => body,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
-                return Ok(());
+                return Ok(Start::Postponed);
             }
         };
         // The tag may move to another image than the one that was checked.
@@ -147,7 +156,7 @@ impl Worker {
         };
         if let Err(problem) = self.confine(desired, container, &path, &label, &mut body).await {
             self.start_failed(desired, &path, name, "CreateContainerError", problem);
-            return Ok(());
+            return Ok(Start::Postponed);
         }
         if create::resolv::is_needed(&site, &network) {
             match resolv::prepare(&engine.data_dir, &site.cluster_dns, &site.cluster_domain, desired, &sandbox.id).await
@@ -161,13 +170,13 @@ impl Worker {
                 Err(error) => {
                     let problem = format!("cannot prepare resolv.conf: {error}");
                     self.start_failed(desired, &path, name, "CreateContainerError", problem);
-                    return Ok(());
+                    return Ok(Start::Postponed);
                 }
             }
         }
         if let Err(error) = adapt(&mut body, support, desired, container) {
             self.start_failed(desired, &path, name, "CreateContainerConfigError", error.0);
-            return Ok(());
+            return Ok(Start::Postponed);
         }
         devices::apply(&grants, body.host_config.get_or_insert_default());
         self.mount_anonymous_volumes(desired, container, &path, &mut body).await?;
@@ -175,18 +184,18 @@ impl Worker {
             && let Err(problem) = self.join_namespaces(desired, mounts, &mut body).await
         {
             self.start_failed(desired, &path, name, "CreateContainerError", problem);
-            return Ok(());
+            return Ok(Start::Postponed);
         }
         let id = match self.create(desired, name, restarts, body).await {
             Ok(id) => id,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", message(&error));
-                return Ok(());
+                return Ok(Start::Postponed);
             }
         };
         self.shared.held_streams.hold(&engine, desired, container, &id).await;
         if !self.may_start(desired, &id) {
-            return engine.remove(&id).await;
+            return engine.remove(&id).await.map(|()| Start::Postponed);
         }
         self.tell(desired, "Normal", "Created", "Container created", &path);
         if let Err(error) = self.shared.timed("start_container", self.start_created(desired, &id)).await {
@@ -197,7 +206,8 @@ impl Worker {
             if let Some(failure) = self.memory.starts.get_mut(name) {
                 failure.retry_at = Timestamp::UNIX_EPOCH;
             }
-            return Ok(());
+            // The engine answers so if the command is missing or cannot be executed.
+            return Ok(if is_status(&error, 400) { Start::Postponed } else { Start::Failed(id) });
         }
         self.group_oom_kills(&id);
         self.limit_container_huge_pages(desired, container, &id);
@@ -217,6 +227,7 @@ impl Worker {
             state: RunState::Running { started_at: now },
             limits: self.shared.cgroups.support().kept(create::resources::effective(desired.spec(), container)),
         });
+        self.seen.containers.sort_by(|a, b| (&a.name, a.restarts).cmp(&(&b.name, b.restarts)));
         self.memory.starts.remove(name);
         self.tell(desired, "Normal", "Started", "Container started", &path);
         let handler = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.clone());
@@ -224,7 +235,7 @@ impl Worker {
             self.memory.hooked.insert(id.clone());
             self.hook(desired, &id, container, handler, false);
         }
-        Ok(())
+        Ok(Start::Running(id))
     }
 
     fn start_failed(&mut self, desired: &Desired, path: &str, name: &str, reason: &str, problem: String) {

@@ -225,8 +225,9 @@ fn crash_loop(container: &Value, now: Timestamp) -> Option<Cause> {
     let end = container.at("state").given("terminated").or_else(|| container.at("lastState").given("terminated"))?;
     let (started, finished) = (time(end, "startedAt")?, time(end, "finishedAt")?);
     let is_recent_and_short = !has_lasted(now, Some(finished), LONG_RUN) && clock::since(finished, started) < LONG_RUN;
-    let is_reboot = end.int("exitCode") == Some(LOST_EXIT_CODE);
-    (is_recent_and_short && !is_reboot && container.int("restartCount")? >= i64::from(LOOP_RESTARTS))
+    let is_interruption =
+        end.text("reason") == barque_api::stuck::INTERRUPTED || end.int("exitCode") == Some(LOST_EXIT_CODE);
+    (is_recent_and_short && !is_interruption && container.int("restartCount")? >= i64::from(LOOP_RESTARTS))
         .then(|| exited(container, end))
 }
 

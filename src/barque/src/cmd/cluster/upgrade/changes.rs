@@ -273,6 +273,15 @@ pub const CHANGES: &[Change] = &[
         remedy: "raise the CPU limit of a master that must lead",
     },
     Change {
+        code: "Interruptions",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A container that is stopped or paused in Docker runs again, whatever its exit code and Compose policy. \
+                 Docker's own restart waits for the Pods' grace periods.",
+        remedy: "scale a workload to 0 instead of using `docker stop` or `docker pause`",
+    },
+    Change {
         code: "ApiResponses",
         from: UP_TO_0_4,
         when: |_| true,

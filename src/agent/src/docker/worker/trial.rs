@@ -1,0 +1,169 @@
+//! Tells whether a failed start lies with the Pod or with the node, by starting a Pod that is known to be sound.
+//!
+//! The trial Pod takes the same code as any other, so it finds causes that nobody has listed.
+
+use barque_api::k8s_openapi::api::core::v1::{Pod, PodSpec};
+use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use barque_process::errors::chain;
+use tokio::sync::Mutex;
+
+use super::*;
+use crate::hash::stable_hash;
+
+/// Of the Pod and its container.
+const NAME: &str = "start-trial";
+/// For a trial, and again for its removal.
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a trial that passed also stands for failures that are only retried, and so decide nothing.
+const PASS_LIFETIME: Duration = Duration::from_secs(30);
+/// How long a trial that failed stands.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(3);
+
+/// Why the trial Pod did not start.
+#[derive(Debug, thiserror::Error)]
+enum TrialError {
+    #[error("{}", .0.message)]
+    Step(Waiting),
+    #[error("{}", message(.0))]
+    Engine(#[from] bollard::errors::Error),
+    #[error("{}", chain(.0))]
+    Image(#[from] pause::PauseError),
+    #[error("it timed out")]
+    Timeout(#[from] tokio::time::error::Elapsed),
+    #[error("its container ended at once")]
+    Ended,
+}
+
+/// When the last trial began, and why it failed. Locked during a trial.
+#[derive(Default)]
+pub(in crate::docker) struct Trials(Mutex<Option<(Instant, Option<String>)>>);
+
+impl Shared {
+    /// Agents may share an engine.
+    pub(in crate::docker) fn trial_uid(&self) -> String {
+        format!("trial-{:016x}", stable_hash(self.engine.data_dir.to_string_lossy().bytes()))
+    }
+
+    /// Why the node cannot start Pods, by a trial that began at most `age` ago.
+    pub(in crate::docker) async fn try_start(self: &Arc<Self>, age: Duration) -> Option<String> {
+        let (shared, asked) = (Arc::clone(self), Instant::now());
+        // A task of its own cleans up also if the caller goes away.
+        let trial = tokio::spawn(async move {
+            let mut last = shared.trials.0.lock().await;
+            if last.as_ref().is_none_or(|(begun, _)| asked.saturating_duration_since(*begun) > age) {
+                let begun = Instant::now();
+                *last = Some((begun, Box::pin(run(&shared)).await.err().map(|error| error.to_string())));
+            }
+            last.as_ref().and_then(|(_, failure)| failure.clone())
+        });
+        trial.await.unwrap_or_else(|error| Some(error.to_string()))
+    }
+
+    /// As [`Self::try_start`], but only after a trial that failed, or that an earlier agent left behind.
+    pub(in crate::docker) async fn retry_start(self: &Arc<Self>) -> Option<String> {
+        let is_due = match self.trials.0.lock().await.as_ref() {
+            Some((_, failure)) => failure.is_some(),
+            None => self.trials_left_behind(),
+        };
+        if is_due { self.try_start(FAILURE_LIFETIME).await } else { None }
+    }
+
+    fn trials_left_behind(&self) -> bool {
+        barque_process::blocking::in_place(|| volumes::pod_dir(&self.engine.data_dir, &self.trial_uid()).exists())
+    }
+}
+
+impl Worker {
+    /// Has the node tried after a step that is retried anyway, if that has failed twice.
+    pub(super) async fn suspect_node(&self, failure: Option<&Failure>) {
+        if failure.is_some_and(|failure| failure.count > 1) {
+            self.shared.try_start(PASS_LIFETIME).await;
+        }
+    }
+
+    /// Takes back the attempt that the engine could not start, if the trial Pod fails too.
+    pub(super) async fn judge_failed_start(&mut self, name: &str, id: String) {
+        if self.shared.try_start(Duration::ZERO).await.is_none() {
+            return;
+        }
+        let retry_at = self.now() + crate::pods::backoff::CONFIG.delay(1);
+        if let Some(failure) = self.memory.starts.get_mut(name) {
+            failure.retry_at = retry_at;
+        }
+        self.void.insert(id.clone());
+        if let Err(error) = self.shared.engine.remove(&id).await {
+            tracing::debug!(container = id, error = message(&error), "cannot remove a container that did not start");
+        }
+    }
+}
+
+async fn run(shared: &Arc<Shared>) -> Result<(), TrialError> {
+    let mut desired = pod(shared.trial_uid(), false);
+    // A CNI plugin may ask the API for the Pod, and a network that is not set up has a condition of its own.
+    if let Some(network) = shared.network.get()
+        && !network.prepare(&desired).await.is_ok_and(|attaches| !attaches || network.enforces_policies())
+    {
+        desired = pod(shared.trial_uid(), true);
+    }
+    let (_sender, receiver) = watch::channel(Arc::new(desired.clone()));
+    let mut worker = Worker::new(Arc::clone(shared), receiver, Arc::default());
+    let started = tokio::time::timeout(TIMEOUT, Box::pin(start(&mut worker, &desired))).await;
+    let removed = tokio::time::timeout(TIMEOUT, clean_up(&worker, &desired)).await;
+    worker.release_cgroup();
+    started??;
+    Ok(removed??)
+}
+
+async fn start(worker: &mut Worker, desired: &Desired) -> Result<(), TrialError> {
+    clean_up(worker, desired).await?;
+    pause::ensure(&worker.shared.engine.docker, &worker.shared.architecture).await?;
+    worker.create_sandbox(desired, 0, false).await;
+    if let Some(failure) = worker.memory.sandbox.take() {
+        return Err(TrialError::Step(failure.waiting));
+    }
+    worker.seen = worker.shared.engine.observe(desired.uid(), &Observed::default()).await?;
+    worker.start(desired, NAME, 0, 0).await?;
+    match worker.memory.starts.remove(NAME) {
+        Some(failure) => Err(TrialError::Step(failure.waiting)),
+        None if worker.seen.any_running() => Ok(()),
+        None => Err(TrialError::Ended),
+    }
+}
+
+async fn clean_up(worker: &Worker, desired: &Desired) -> Result<(), bollard::errors::Error> {
+    worker.detach(desired).await;
+    worker.shared.engine.clean_up(desired.uid()).await
+}
+
+/// It has no namespace, so it gets no Events.
+fn pod(uid: String, host_network: bool) -> Desired {
+    let container = Container {
+        name: NAME.to_owned(),
+        image: Some(pause::IMAGE.to_owned()),
+        image_pull_policy: Some("Never".to_owned()),
+        command: Some(vec![pause::COMMAND.to_owned()]),
+        ..Container::default()
+    };
+    let spec = PodSpec {
+        containers: vec![container],
+        host_network: Some(host_network),
+        dns_policy: Some("Default".to_owned()),
+        enable_service_links: Some(false),
+        ..PodSpec::default()
+    };
+    let metadata = ObjectMeta { name: Some(NAME.to_owned()), uid: Some(uid), ..ObjectMeta::default() };
+    Desired {
+        pod: Arc::new(Pod { metadata, spec: Some(spec), status: None }),
+        config_maps: BTreeMap::new(),
+        secrets: BTreeMap::new(),
+        volumes: BTreeMap::new(),
+        runtime_handler: None,
+        ephemeral: Vec::new(),
+        key: 0,
+        removed: false,
+        fenced: false,
+        unconfirmed: false,
+        resize_pending: None,
+        refused: None,
+    }
+}
