@@ -12,6 +12,7 @@ mod fencing;
 mod game_day;
 mod interruption;
 mod lost_majority;
+mod maintenance;
 mod nemesis;
 mod observed;
 mod part;
@@ -63,6 +64,8 @@ enum Command {
     Fencing(fencing::Options),
     /// Overlaps an administrator's operations, cuts the power in the middle, and restores backups.
     GameDay(game_day::Options),
+    /// Stops, starts, pauses and removes containers by hand, and restarts Docker and containerd.
+    Maintenance(maintenance::Options),
     /// Makes machines half work, and checks that the status and its predictions are true.
     Partial(partial::Options),
     /// Runs the batches that docs/internals/correctness.md is about.
@@ -177,6 +180,7 @@ async fn execute(options: Options) -> Harness<Verdict> {
         Some(Command::Bugs(bugs)) => return bugs::catch(&bugs).await.map(of_all_runs),
         Some(Command::Fencing(options)) => return fencing::execute(&options).await,
         Some(Command::GameDay(options)) => return game_day::execute(&options).await,
+        Some(Command::Maintenance(options)) => return maintenance::execute(&options).await,
         Some(Command::Partial(options)) => return partial::execute(&options).await,
         Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
         Some(Command::Unique(options)) => return unique::execute(&options).await,

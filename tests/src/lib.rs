@@ -14,6 +14,7 @@ pub mod client;
 pub mod cluster;
 pub mod docker;
 mod endpoint;
+pub mod engine;
 pub mod history;
 pub mod hosts;
 pub mod knot;

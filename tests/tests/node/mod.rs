@@ -9,6 +9,7 @@ mod failover;
 mod hugepages;
 mod images;
 mod lifecycle;
+mod maintenance;
 mod monitoring;
 mod namespaces;
 mod node_local;

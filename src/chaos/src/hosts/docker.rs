@@ -24,13 +24,13 @@ pub fn program() -> PathBuf {
 }
 
 /// Starts the engine and waits until it answers. Its containers go below `cgroup`.
-pub fn start(program: &Path, host: &Host, disk: &Path, cgroup: &str) -> Result<(), BedError> {
+pub fn start(program: &Path, host: &Host, disk: &Path, cgroup: &str, flags: &[String]) -> Result<(), BedError> {
     // An own file also keeps the machine's daemon.json out. A host has no systemd.
     let (config, log) = (disk.join("daemon.json"), disk.join("dockerd.log"));
     let settings = format!(r#"{{"cgroup-parent": "{cgroup}", "exec-opts": ["native.cgroupdriver=cgroupfs"]}}"#);
     std::fs::write(&config, settings).map_err(BedError::io(&config))?;
     let mut dockerd = Command::new(program);
-    dockerd.arg("--config-file").arg(config);
+    dockerd.arg("--config-file").arg(config).args(flags);
     let mut path = OsString::from(SHIMS);
     // Another engine comes with its own containerd.
     if let Some(directory) = program.parent().filter(|directory| directory.is_absolute()) {

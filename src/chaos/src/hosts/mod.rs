@@ -304,7 +304,7 @@ impl Bed {
         if self.with_systemd {
             systemd::wait_for_boot(&host, &disk)?;
         } else if slot.spec.docker {
-            docker::start(&self.dockerd, &host, &disk, &format!("/{}/{name}", self.cgroup))?;
+            docker::start(&self.dockerd, &host, &disk, &format!("/{}/{name}", self.cgroup), &[])?;
         }
         *running = Some(init);
         let (power, status) = (Arc::downgrade(&slot.init), Arc::clone(&slot.watchdog));
@@ -318,7 +318,12 @@ impl Bed {
         if self.with_systemd {
             return process::output(self.host(name)?.command("systemctl").args(["start", "docker"]), "").map(drop);
         }
-        docker::start(&self.dockerd, &self.host(name)?, &self.disk(name)?, &format!("/{}/{name}", self.cgroup))
+        self.start_docker_with_flags(name, &[])
+    }
+
+    /// As [`Bed::start_docker`], with further flags for `dockerd`. Only for hosts without systemd.
+    pub fn start_docker_with_flags(&self, name: &str, flags: &[String]) -> Result<(), BedError> {
+        docker::start(&self.dockerd, &self.host(name)?, &self.disk(name)?, &format!("/{}/{name}", self.cgroup), flags)
     }
 
     /// Cuts a host's power: its processes and kernel state are lost, its disk stays.

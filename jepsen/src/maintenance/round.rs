@@ -1,0 +1,134 @@
+//! One round: a fault, and the wait until every workload runs exactly once again.
+
+use std::time::Duration;
+
+use barque_history::Violation;
+use barque_tests::engine::{self, HOST};
+use barque_tests::hosts::Daemon;
+use tokio::time::sleep;
+
+use super::check::{Container, Process, name_of};
+use super::node::Node;
+use super::plan::{Fault, Round};
+use super::workload::Workload;
+use crate::failure::{Harness, violation};
+
+/// Added to the quiet time before a fault: a container that is interrupted again within 5 s rightly backs off.
+const REST: Duration = Duration::from_secs(4);
+
+/// Plays a round on a node that has settled.
+pub async fn play(node: &mut Node, round: &Round) -> Harness<Vec<Violation>> {
+    sleep(REST).await;
+    let before = node.seen.processes.clone();
+    let mut spared = before.clone();
+    if round.agent_down {
+        node.note("stop the agent");
+        node.hosts.stop(HOST, Daemon::Agent).await;
+    }
+    let mut found = match round.fault {
+        Fault::Stop => by_hand(node, round, "stop", &mut spared).await,
+        Fault::Kill => by_hand(node, round, "kill", &mut spared).await,
+        Fault::Restart => by_hand(node, round, "restart", &mut spared).await,
+        Fault::Start => by_hand(node, round, "start", &mut spared).await,
+        Fault::Pause => by_hand(node, round, "pause", &mut spared).await,
+        Fault::Remove => by_hand(node, round, "rm --force", &mut spared).await,
+        Fault::RestartDocker | Fault::KillDocker => {
+            restart_docker(node, round, &mut spared).await?;
+            Vec::new()
+        }
+        Fault::RestartContainerd | Fault::StopContainerd => restart_containerd(node, round).await?,
+    };
+    if round.agent_down {
+        node.note("start the agent");
+        node.hosts.start(HOST, Daemon::Agent);
+    }
+    found.extend(node.settle(&spared).await?);
+    if found.is_empty() { finish_interrupted_jobs(node, &before).await } else { Ok(found) }
+}
+
+async fn by_hand(node: &mut Node, round: &Round, verb: &str, spared: &mut Vec<Process>) -> Vec<Violation> {
+    let state = if round.fault == Fault::Start { "exited" } else { "running" };
+    let mut found = Vec::new();
+    let candidates: Vec<Container> = node.seen.containers.iter().filter(|it| it.state == state).cloned().collect();
+    let mut victims = round.choose(candidates);
+    if round.fault != Fault::Start {
+        // A second victim in one Pod could interrupt the replacement of the first.
+        victims.sort_by_key(|victim| victim.pod.clone());
+        victims.dedup_by(|one, other| one.pod == other.pod);
+    }
+    for victim in victims {
+        // A start may be refused.
+        let output = node.hosts.sh(HOST, &format!("docker {verb} {}", victim.id)).await;
+        let command = format!("docker {verb} {:.12} ({}/{})", victim.id, victim.pod, victim.name);
+        node.note(format!("{command} {}", output.stderr.lines().next().unwrap_or_default()).trim_end());
+        let has_started = matches!(round.fault, Fault::Start | Fault::Restart) && output.status.success();
+        if has_started {
+            node.ended.push(victim.id.clone());
+        }
+        let Some(workload) = node.workloads.iter().find(|it| it.owns(&victim.pod)) else { continue };
+        if has_started && !workload.has_sandbox_container {
+            found.push(violation("started-again", format!("{command} was not refused")));
+        }
+        if !matches!(round.fault, Fault::Start | Fault::Pause) {
+            spared.retain(|process| process.workload != workload.name());
+        }
+    }
+    found
+}
+
+async fn restart_docker(node: &mut Node, round: &Round, spared: &mut Vec<Process>) -> Harness<()> {
+    if round.fault == Fault::KillDocker {
+        node.note(&format!("kill dockerd, which has live-restore={}", node.live_restore));
+        engine::kill_docker(&node.hosts).await;
+    } else {
+        node.note(&format!("stop dockerd, which has live-restore={}", node.live_restore));
+        engine::stop_docker(&node.hosts).await;
+    }
+    if node.live_restore && round.live_restore {
+        let jobs: Vec<Workload> = node.workloads.iter().filter(|it| it.is_running_job()).cloned().collect();
+        for job in round.choose(jobs) {
+            node.finish(&job).await?;
+            spared.retain(|process| process.workload != job.name());
+        }
+    } else {
+        spared.clear();
+    }
+    node.note(&format!("start dockerd with live-restore={}", round.live_restore));
+    engine::start_docker(&node.hosts, round.live_restore);
+    node.live_restore = round.live_restore;
+    Ok(())
+}
+
+async fn restart_containerd(node: &Node, round: &Round) -> Harness<Vec<Violation>> {
+    node.note("stop containerd");
+    engine::stop_containerd(&node.hosts).await;
+    if round.fault == Fault::StopContainerd {
+        sleep(round.outage).await;
+    }
+    let pods = node.web_pods().await?;
+    node.note("start containerd");
+    engine::start_containerd(&node.hosts).await;
+    // Docker reconnects with a back-off of its own.
+    node.hosts.until(HOST, "docker images --quiet").await;
+    let unready = pods.iter().filter(|pod| pod["status"]["containerStatuses"][0]["ready"] != true);
+    Ok(unready
+        .map(|pod| violation("failed-probe", format!("{} was not ready without containerd", name_of(pod))))
+        .collect())
+}
+
+/// Shows that they can still complete, and keeps a Job's back-off between Pods from growing.
+async fn finish_interrupted_jobs(node: &mut Node, before: &[Process]) -> Harness<Vec<Violation>> {
+    let mut spared = node.seen.processes.clone();
+    let is_gone = |old: &Process| spared.iter().all(|process| process.container != old.container);
+    let was_interrupted = |job: &Workload| before.iter().any(|old| old.workload == job.name() && is_gone(old));
+    let jobs: Vec<Workload> =
+        node.workloads.iter().filter(|it| it.is_running_job() && was_interrupted(it)).cloned().collect();
+    if jobs.is_empty() {
+        return Ok(Vec::new());
+    }
+    for job in &jobs {
+        node.finish(job).await?;
+        spared.retain(|process| process.workload != job.name());
+    }
+    node.settle(&spared).await
+}
