@@ -22,7 +22,7 @@ const FALSE_STATUS: &str = "false-status";
 pub fn tolerance(kind: &str) -> Duration {
     match kind {
         RUNS_TWICE => Duration::from_secs(15),
-        STAYS_PAUSED => Duration::from_secs(30),
+        STAYS_PAUSED => Duration::from_secs(80),
         NO_RECOVERY | FALSE_STATUS => Duration::from_secs(90),
         _ => Duration::ZERO,
     }

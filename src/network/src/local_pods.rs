@@ -145,7 +145,7 @@ impl LocalPods {
             }
         }
         for uid in now.difference(&before) {
-            self.listed_by.entry(uid.to_owned()).or_default().push(Arc::clone(name));
+            self.listed_by.entry((*uid).to_owned()).or_default().push(Arc::clone(name));
         }
     }
 

@@ -138,9 +138,11 @@ async fn pods_survive_dockers_maintenance() {
     node.hosts.assert_engine(HOST, "pod=service-mounted").await;
     node.sh("docker ps -q -f label=barque.io/pod=service-sandbox -f label=barque.io/container=POD | grep .").await.ok();
 
-    join_all(SERVICES.map(|name| a_container_runs_once_and_is_replaced_at_once(node, name))).await;
-    join_all(SANDBOXES.map(|sandbox| a_stopped_pod_never_succeeds(node, sandbox))).await;
-    a_pause_is_undone(node).await;
+    tokio::join!(
+        join_all(SERVICES.map(|name| a_container_runs_once_and_is_replaced_at_once(node, name))),
+        join_all(SANDBOXES.map(|sandbox| a_stopped_pod_never_succeeds(node, sandbox))),
+        a_pause_is_undone(node),
+    );
     turning_on_live_restore_interrupts_all(node).await;
     live_restore_keeps_containers_and_results(node).await;
     probes_without_containerd_count_for_nothing(node).await;
@@ -190,10 +192,10 @@ async fn a_stopped_pod_never_succeeds(node: &Node, sandbox: &str) {
 }
 
 async fn a_pause_is_undone(node: &Node) {
-    let before = services(node).await;
-    node.sh(&format!("docker pause {}", before.iter().map(main_id).collect::<Vec<_>>().join(" "))).await.ok();
-    join_all(SERVICES.map(|name| node.wait(name, "is not ready", |pod| !is_ready(pod)))).await;
-    assert_kept(node, &before).await;
+    let before = node.run(&pod("paused", IDLE, json!({}), json!({}))).await;
+    node.sh(&format!("docker pause {}", main_id(&before))).await.ok();
+    node.wait("paused", "is not ready", |pod| !is_ready(pod)).await;
+    assert_kept(node, &[before]).await;
 }
 
 /// The dockerd that stops does not have the setting yet.

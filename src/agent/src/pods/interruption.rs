@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::decide::restarts;
 use super::model::{ContainerRecord, Desired, Kind, Memory, Observed, Verdict};
 use super::restart::failure_limit;
+use super::resume::controller;
 
 /// A container that is interrupted again within this many seconds backs off, so that no cause restarts it in a tight loop.
 const SHORT_RUN_SECONDS: i64 = 5;
@@ -78,7 +79,7 @@ impl Interruptions {
 
     /// Gives interrupted exits their reason. Where restarts count toward a limit, as a Job's, theirs are left out.
     pub fn show(&self, desired: &Desired, seen: &Observed, status: &mut PodStatus) {
-        let is_limited = desired.restart_policy() == "OnFailure" || failure_limit(desired).is_some();
+        let is_limited = controller(desired) == Some("Job") || failure_limit(desired).is_some();
         let lists = [&mut status.init_container_statuses, &mut status.container_statuses];
         for container in lists.into_iter().flatten().flatten().filter(|it| self.counts.contains_key(&it.name)) {
             let states = container.state.iter_mut().chain(&mut container.last_state);
@@ -91,7 +92,7 @@ impl Interruptions {
             }
             // Otherwise the status is that of an earlier attempt, which the API server holds as final.
             let latest =
-                seen.latest(&container.name).filter(|it| i64::from(it.restarts) == container.restart_count.into());
+                seen.latest(&container.name).filter(|it| i64::from(it.restarts) == i64::from(container.restart_count));
             if let Some(record) = latest.filter(|_| is_limited) {
                 container.restart_count = i32::try_from(self.own_restarts(record)).unwrap_or(i32::MAX);
             }
@@ -208,8 +209,10 @@ mod tests {
             pod.ends("a", 1, 19, is_interruption);
             assert_eq!(pod.starts(900).is_some(), starts);
         }
-        for (policy, shown) in [("OnFailure", 1), ("Always", 3)] {
-            let mut pod = Pod::new(policy, json!({}));
+        for (kind, shown) in [("Job", 1), ("Workflow", 3)] {
+            let mut pod = Pod::new("OnFailure", json!({}));
+            let owner = json!([{"apiVersion": "v1", "kind": kind, "name": "o", "uid": "o", "controller": true}]);
+            Arc::make_mut(&mut pod.desired.pod).metadata.owner_references = serde_json::from_value(owner).unwrap();
             for is_interruption in [true, false, true] {
                 pod.ends("a", 1, 19, is_interruption);
             }

@@ -4,8 +4,8 @@ use barque_api::stuck::INTERRUPTED;
 
 use super::*;
 
-/// How long a container may stay paused, as `docker commit` needs it.
-const PAUSE_LIMIT_SECONDS: u64 = 10;
+/// How long a container may stay paused, as for `docker commit` or a copy of its files.
+const PAUSE_LIMIT_SECONDS: u64 = 60;
 
 /// An exit that is seen for the first time.
 pub(super) struct NewExit {
