@@ -261,7 +261,7 @@ async fn only_the_nodes_failed_starts_make_it_unfit(node: &Node) {
 
     let broken = format!(
         r#"runc=$(command -v runc)
-        printf '#!/bin/sh\ncase " $* " in *" create "*) exit 1; esac\nexec %s "$@"\n' "$runc" >{RUNC}.new
+        printf '#!/bin/sh\ncase " $* " in *" create "*) exit 127; esac\nexec %s "$@"\n' "$runc" >{RUNC}.new
         chmod +x {RUNC}.new; mv {RUNC}.new {RUNC}"#
     );
     node.sh(&broken).await.ok();

@@ -120,7 +120,9 @@ pub(crate) async fn run_created(
 /// container's only if the OCI runtime got as far as the container's process, as when the program is missing.
 fn is_engine_error(code: i64, output: &[u8]) -> bool {
     let text = String::from_utf8_lossy(output);
-    let is_of_process = ["container process", "executable file"].iter().any(|words| text.contains(words));
+    // runc's words, and crun's.
+    let is_of_process =
+        ["container process", "executable file `", "executable file '"].iter().any(|words| text.contains(words));
     matches!(code, 126..=128) && !is_of_process
 }
 
@@ -208,6 +210,7 @@ mod tests {
             (126, "OCI runtime exec failed: write /tmp/runc-process1: no space left on device", true),
             (127, r#"OCI runtime exec failed: unable to start container process: exec: "a": not found"#, false),
             (126, "OCI runtime exec failed: container_linux.go:380: starting container process caused: exec", false),
+            (127, r#"OCI runtime exec failed: exec: "runc": executable file not found in $PATH"#, true),
             (1, "connection refused", false),
         ] {
             assert_eq!(is_engine_error(code, output.as_bytes()), expected, "{output}");

@@ -55,7 +55,8 @@ impl Interruptions {
         if self.ids.insert(id.to_owned()) {
             *self.counts.entry(name.clone()).or_default() += 1;
         }
-        let ran = exit.started_at.map_or(0, |at| exit.finished_at.as_second() - at.as_second());
+        // Not from its start, which `docker restart` moves.
+        let ran = exit.finished_at.as_second() - record.created_at.as_second();
         if !is_repeated || ran >= SHORT_RUN_SECONDS {
             record.backoff_seconds = 0;
         }

@@ -65,6 +65,13 @@ fn may_be_running(pod: &Pod) -> bool {
         })
 }
 
+/// Whether the Pod may have done its work unseen: only Docker knows the exit code of a process that is gone.
+fn may_have_succeeded(pod: &Pod) -> bool {
+    let mut containers = pod.status.iter().flat_map(|it| it.container_statuses.iter().flatten());
+    pod.spec.as_ref().is_some_and(|it| matches!(it.restart_policy.as_deref(), Some("Never" | "OnFailure")))
+        && containers.any(|it| it.state.as_ref().is_some_and(|state| state.running.is_some()))
+}
+
 /// Whether clients may use a running Pod that is not ready: through its node's ports, or a Service that ignores
 /// readiness. Or only the leader has marked it, while its node was silent.
 fn may_serve_unready(pod: &Pod, context: &ReconcileContext) -> bool {
@@ -99,6 +106,7 @@ fn should_move(pod: &Pod, nodes: &[Typed<Node>], context: &ReconcileContext) -> 
         && twins::tie(&context.snapshot, pod).is_none()
         && template(pod, &context.snapshot).and_then(|it| it.spec?.node_name).is_none_or(|name| name.is_empty())
         && !(may_be_running(pod) && (must_end_first(pod, &context.snapshot) || may_serve_unready(pod, context)))
+        && !may_have_succeeded(pod)
         && nodes.iter().any(|node| could_take(&node.value, pod))
 }
 

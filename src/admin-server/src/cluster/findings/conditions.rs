@@ -11,8 +11,7 @@ pub const NODE_UNFIT: &str = "NodeUnfit";
 pub const NO_NETWORK: &str = "NodeNetworkUnavailable";
 
 const MAX_QUOTED_CHARS: usize = 300;
-const REPAIR: &str =
-    "free or repair the disk, or restart Docker; see docs/operate/node-failure.md#repair-an-unfit-node";
+const REPAIR: &str = "free or repair the disk, or restart Docker or repair what the error names; see docs/operate/node-failure.md#repair-an-unfit-node";
 const FREE_DISK: &str = "free space in the agent's data directory (nodefs) or Docker's (imagefs). After evictions, \
                          the node takes Pods again only 5 minutes later; see docs/operate/node-resources.md";
 const RELIEVE: &str = "free some, or limit the Pods that use most; see docs/operate/node-resources.md";

@@ -20,7 +20,10 @@ impl Worker {
             }
             Action::CreateSandbox { attempt, changed } => {
                 self.create_sandbox(desired, attempt, changed).await;
-                self.suspect_node(self.memory.sandbox.as_ref()).await;
+                // One failure is ordinary, as while the node's network is set up.
+                if self.memory.sandbox.as_ref().is_some_and(|failure| failure.count > 1) {
+                    self.suspect_node().await;
+                }
                 if !changed
                     && let [sandbox] = &engine.mounted_sandboxes(desired.uid()).await?[..]
                     && self.memory.sandbox.is_none()
@@ -106,9 +109,10 @@ impl Worker {
             }
             Start::Failed(id) => self.judge_failed_start(name, id).await,
             Start::Postponed => {
-                let failure = self.memory.starts.get(name);
-                let is_create = |it: &&Failure| Stuck::parse(&it.waiting.reason) == Some(Stuck::CreateContainerError);
-                self.suspect_node(failure.filter(is_create)).await;
+                let reason = self.memory.starts.get(name).and_then(|failure| Stuck::parse(&failure.waiting.reason));
+                if reason == Some(Stuck::CreateContainerError) {
+                    self.suspect_node().await;
+                }
             }
         }
         Ok(Seen::Outdated)

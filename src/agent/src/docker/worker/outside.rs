@@ -58,7 +58,7 @@ impl Worker {
             self.paused.insert(id.clone(), later(now, PAUSE_LIMIT_SECONDS));
             match self.shared.engine.docker.unpause_container(&id).await {
                 Ok(()) => {
-                    self.tell(desired, "Warning", "Unpaused", "Unpaused a container that was paused in Docker", "")
+                    self.tell(desired, "Warning", "Unpaused", "Unpaused a container that was paused in Docker", "");
                 }
                 Err(error) => tracing::warn!(container = id, error = message(&error), "cannot unpause a container"),
             }

@@ -13,7 +13,7 @@ use crate::docker::devices;
 use crate::docker::mounts::adapt::adapt;
 use crate::docker::mounts::populate::populate;
 use crate::engine::namespaces::Mounts;
-use crate::engine::{Engine, is_status, message, registry};
+use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::env::secret_variables;
 use crate::pods::model::*;
@@ -206,8 +206,8 @@ impl Worker {
             if let Some(failure) = self.memory.starts.get_mut(name) {
                 failure.retry_at = Timestamp::UNIX_EPOCH;
             }
-            // The engine answers so if the command is missing or cannot be executed.
-            return Ok(if is_status(&error, 400) { Start::Postponed } else { Start::Failed(id) });
+            // Its error is no guide: a missing runc reads like a missing command.
+            return Ok(Start::Failed(id));
         }
         self.group_oom_kills(&id);
         self.limit_container_huge_pages(desired, container, &id);

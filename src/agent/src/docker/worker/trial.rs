@@ -74,11 +74,9 @@ impl Shared {
 }
 
 impl Worker {
-    /// Has the node tried after a step that is retried anyway, if that has failed twice.
-    pub(super) async fn suspect_node(&self, failure: Option<&Failure>) {
-        if failure.is_some_and(|failure| failure.count > 1) {
-            self.shared.try_start(PASS_LIFETIME).await;
-        }
+    /// Has the node tried after the failure of a step that is retried anyway.
+    pub(super) async fn suspect_node(&self) {
+        self.shared.try_start(PASS_LIFETIME).await;
     }
 
     /// Takes back the attempt that the engine could not start, if the trial Pod fails too.

@@ -134,6 +134,27 @@ fn a_pod_without_surge_leaves_an_unfit_node_only_once_its_processes_are_gone() {
     }
 }
 
+/// Keeps out a Job that runs twice, because it ended while Docker was being upgraded.
+#[test]
+fn a_pod_whose_result_is_unknown_stays_on_an_unfit_node() {
+    let mut cluster = running("ab");
+    cluster.patch("pods", "default", "n0", json!({"spec": {"restartPolicy": "Never"}}));
+    set_unfit(&mut cluster, "n0", "True");
+    for (state, expected) in [(json!({"running": {}}), 0), (json!({"waiting": {"reason": "RunContainerError"}}), 1)] {
+        let conditions =
+            json!([{"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": "False"}]);
+        let containers = json!([{"name": "work", "state": state}]);
+        cluster.patch_status(
+            "pods",
+            "default",
+            "n0",
+            json!({"conditions": conditions, "containerStatuses": containers}),
+        );
+        pass(&mut cluster, 20, &NAMES[..2]);
+        assert_eq!(evicted(&cluster), expected, "{state}");
+    }
+}
+
 #[test]
 fn a_pod_stays_on_an_unfit_node_while_no_other_could_take_it() {
     let mut cluster = running("ab");
