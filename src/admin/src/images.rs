@@ -17,6 +17,11 @@ pub struct ImageList {
     pub limit_bytes: Option<u64>,
     /// The platforms of the nodes that can hold images, such as `linux/amd64`.
     pub platforms: Vec<String>,
+    /// Whether every node takes layers that are compressed with gzip. Agents of 0.4.0 do not.
+    pub accepts_compressed: bool,
+    /// The names of those that are yet to be written to the bucket.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub awaiting_backup: Vec<String>,
 }
 
 /// An image that is about to be shipped.
@@ -26,16 +31,19 @@ pub struct ImageList {
 pub struct NewImage {
     /// Its name and files.
     pub contents: Contents,
-    /// Its id in the sender's Docker, which spares the next command a `docker save`.
+    /// Its id in the sender's Docker, which spares the next command reading it from Docker.
     pub source_id: String,
     /// How to ship it again, for a person: `barque apply in the project shop`. One short line, without secrets.
     pub command: String,
+    /// Nodes that have failed to take it during this command, and are tried last. It is not stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoid: Vec<String>,
 }
 
 impl NewImage {
     /// From its fields.
     pub fn new(contents: Contents, source_id: String, command: String) -> Self {
-        Self { contents, source_id, command }
+        Self { contents, source_id, command, avoid: Vec::new() }
     }
 }
 
