@@ -22,7 +22,7 @@ use crate::records::{self, Image};
 const REPAIR_TIME: Duration = Duration::from_mins(5);
 /// Among the cluster's findings, and among the applications. The worst come first.
 const MAX_LINES: usize = 50;
-const TEMPLATED: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch"];
+pub(crate) const TEMPLATED: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trouble {

@@ -8,6 +8,8 @@ use barque_store::{Record, Snapshot};
 const ZONE: &str = "topology.kubernetes.io/zone";
 /// The first major and minor version whose agents serve images.
 const FIRST_VERSION: (u64, u64) = (0, 4);
+/// The first whose agents accept compressed layers.
+const FIRST_COMPRESSED_VERSION: (u64, u64) = (0, 5);
 
 /// By name.
 pub type Nodes = BTreeMap<String, Node>;
@@ -33,6 +35,8 @@ pub struct Node {
     /// Such as `linux/amd64`.
     pub platform: String,
     pub runtime: Runtime,
+    /// Its agent serves images, but refuses compressed layers.
+    pub needs_plain_layers: bool,
     pub is_ready: bool,
     pub is_schedulable: bool,
     /// Whether a taint keeps new Pods away.
@@ -50,11 +54,14 @@ impl Node {
             conditions.any(|condition| condition.type_ == kind && condition.status == "True")
         };
         let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
+        let kubelet = info.map_or("", |it| it.kubelet_version.as_str());
+        let runtime = runtime(info.map_or("", |it| it.container_runtime_version.as_str()), kubelet);
         Self {
             name,
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default(),
             platform: info.map(|it| format!("{}/{}", it.operating_system, it.architecture)).unwrap_or_default(),
-            runtime: info.map_or(Runtime::Unknown, |it| runtime(&it.container_runtime_version, &it.kubelet_version)),
+            runtime,
+            needs_plain_layers: runtime == Runtime::Docker && version(kubelet) < Some(FIRST_COMPRESSED_VERSION),
             is_ready: has("Ready"),
             is_schedulable: node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true),
             is_tainted: taints.iter().any(|taint| taint.effect != "PreferNoSchedule"),
@@ -71,17 +78,28 @@ impl Node {
     pub fn is_usable(&self) -> bool {
         self.is_ready && self.runtime == Runtime::Docker
     }
+
+    /// Whether the leader may put a copy there, and count on it.
+    pub fn takes_copies(&self) -> bool {
+        self.is_usable() && self.is_schedulable && !self.has_disk_pressure
+    }
 }
 
 fn runtime(engine: &str, kubelet: &str) -> Runtime {
     if engine.starts_with("simulated://") {
         return Runtime::Simulated;
     }
-    let Some((_, version)) = kubelet.split_once("barque").filter(|_| engine.starts_with("docker://")) else {
+    if !engine.starts_with("docker://") || !kubelet.contains("barque") {
         return Runtime::Unknown;
-    };
+    }
+    if version(kubelet) >= Some(FIRST_VERSION) { Runtime::Docker } else { Runtime::TooOld }
+}
+
+/// The major and minor version of an agent.
+fn version(kubelet: &str) -> Option<(u64, u64)> {
+    let (_, version) = kubelet.split_once("barque")?;
     let mut numbers = version.split('.').skip(1).map_while(|number| number.parse::<u64>().ok());
-    if numbers.next().zip(numbers.next()) >= Some(FIRST_VERSION) { Runtime::Docker } else { Runtime::TooOld }
+    numbers.next().zip(numbers.next())
 }
 
 pub fn all(snapshot: &Snapshot) -> Nodes {
