@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use barque_devtools::dev::args::DevArgs;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cmd::agent::AgentArgs;
 use crate::cmd::apply::ApplyArgs;
@@ -48,6 +48,9 @@ pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
+    /// The words as they were typed, for the remedies that repeat them.
+    #[arg(skip)]
+    pub matches: ArgMatches,
 }
 
 impl Cli {
@@ -57,7 +60,9 @@ impl Cli {
     }
 
     fn parse_words(words: &[OsString]) -> Result<Self, clap::Error> {
-        Self::from_arg_matches_mut(&mut Self::definition().try_get_matches_from(words)?)
+        let matches = Self::definition().try_get_matches_from(words)?;
+        let command = Command::from_arg_matches(&matches)?;
+        Ok(Self { command, matches })
     }
 
     /// Parses a command line. Compose's `exec SERVICE COMMAND` gets the `--` that it lacks: no single grammar
@@ -158,6 +163,9 @@ pub enum Command {
 }
 
 #[cfg(test)]
+mod printed_tests;
+
+#[cfg(test)]
 mod tests {
     use std::path::Path;
 
@@ -172,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_words_after_a_service_belong_to_its_command() {
-        let read = |line: &str| Cli::read(format!("barque {line}").split(' ')).map(|cli| format!("{cli:?}"));
+        let read = |line: &str| Cli::read(format!("barque {line}").split(' ')).map(|cli| format!("{:?}", cli.command));
         for (line, meaning) in [
             ("exec -it web sh", "exec -i -t web -- sh"),
             ("exec -n team web sh -c ls", "exec -n team web -- sh -c ls"),

@@ -18,7 +18,7 @@ use barque_process::{errors, inherited, outln, stdout};
 use crate::cli::{Cli, Command, VERSION};
 use crate::cmd::{
     agent, apply, certs, cluster, console, dns_server, doctor, drill, generate, image, init, install, join, join_node,
-    recovery, release, reset, schedule, server, status, volume, watchdog,
+    recovery, release, remedy, reset, schedule, server, status, volume, watchdog,
 };
 
 #[cfg(feature = "jemalloc")]
@@ -27,6 +27,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    remedy::remember(Cli::definition(), cli.matches.clone());
     // As with diff(1), 1 means that there are differences.
     let failure = if matches!(cli.command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
     let outcome = match run(cli) {
@@ -40,7 +41,7 @@ fn main() -> ExitCode {
             if let Some(release::streams::Exited(code)) = error.downcast_ref() {
                 return ExitCode::from(*code);
             }
-            journal::print(Priority::Error, &format!("barque: {}", errors::chain(&*error)));
+            journal::print(Priority::Error, &format!("barque: {}", remedy::addressed(errors::chain(&*error))));
             failure
         }
     }

@@ -24,6 +24,7 @@ mod output;
 mod reach_flags;
 pub mod recovery;
 pub mod release;
+pub mod remedy;
 pub mod reset;
 mod restore_flags;
 pub mod schedule;

@@ -8,6 +8,8 @@ use barque_operations::Reporter;
 use barque_process::{err, outln};
 use serde_json::Value;
 
+use crate::cmd::remedy::addressed;
+
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
@@ -26,6 +28,7 @@ impl Output {
 
     /// Prints progress or advice. With JSON it goes to standard error, so that standard output stays parseable.
     pub fn note(self, text: impl Display) {
+        let text = addressed(text);
         match self {
             // A reader that has gone must not end the operation.
             Self::Json => drop(writeln!(io::stderr(), "{text}")),
@@ -40,7 +43,7 @@ impl Reporter for Output {
     }
 
     fn warn(&self, text: &str) {
-        let _ = writeln!(io::stderr(), "warning: {text}");
+        let _ = writeln!(io::stderr(), "warning: {}", addressed(text));
     }
 
     /// Overwrites the terminal's current line.
