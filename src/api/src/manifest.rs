@@ -42,6 +42,9 @@ pub struct RevisionDetails {
     pub is_unwatched: bool,
     /// Of a healthy revision.
     pub warnings: Vec<String>,
+    /// The uids of the Compose services that it updated, and that had not ended with code 0 before.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub must_keep_running: Vec<String>,
 }
 
 /// The `reason` of an error's cause if a request has an object twice. Its `field` is the position of the first.

@@ -4,6 +4,7 @@
 //! the Pods of the current template.
 
 pub(in crate::pipeline) mod configuration;
+pub(in crate::pipeline) mod exits;
 mod pods;
 pub(in crate::pipeline) mod ports;
 mod revisions;
@@ -80,13 +81,21 @@ pub fn health(snapshot: &Snapshot, workload: &Record, since: i64, now: i64) -> H
         return Health::Waiting("the controller has not seen the change yet".to_owned());
     }
     let rollout = Rollout::of(snapshot, workload);
-    let restart = object.text(&["spec", "template", "metadata", "annotations", "barque.dev/restart"]);
-    let mut recent = rollout.pods.iter().filter(|pod| pod.created() >= since);
-    if let Some(failure) = recent.find_map(|pod| pod.failure(restart, now)) {
+    let restart = exits::restart_policy(spec);
+    let is_recent = |pod: &Pod| pod.created() >= since;
+    if let Some(failure) = rollout.pods.iter().filter(|pod| is_recent(pod)).find_map(|pod| pod.failure(restart, now)) {
         return Health::Failed(failure);
     }
-    let completed = rollout.pods.iter().filter(|pod| pod.has_completed(restart)).count() as i64;
-    let Some(progress) = rollout.progress(completed) else {
+    let mut completed: Vec<&Pod> = rollout.pods.iter().filter(|pod| pod.has_completed(restart)).collect();
+    if !completed.is_empty()
+        && let Some(why) = exits::against_ending(snapshot, workload)
+    {
+        if let Some(pod) = completed.iter().find(|pod| is_recent(pod)) {
+            return Health::Failed(format!("{}; {why}", pod.ended()));
+        }
+        completed.clear();
+    }
+    let Some(progress) = rollout.progress(completed.len() as i64) else {
         return Health::Healthy { restarts: rollout.pods.iter().map(Pod::restarts).sum() };
     };
     let status = object.at("status");
@@ -138,6 +147,8 @@ struct Rollout {
     missing: i64,
     /// A Deployment's Pods of other templates.
     old: i64,
+    /// Those of them that are available.
+    old_available: i64,
 }
 
 impl Rollout {
@@ -154,6 +165,7 @@ impl Rollout {
         match &*workload.key().resource {
             DEPLOYMENTS => {
                 let set = newest();
+                let available = set.and_then(|set| set.object().integer(&["status", "availableReplicas"])).unwrap_or(0);
                 Self {
                     pods: set
                         .into_iter()
@@ -161,9 +173,10 @@ impl Rollout {
                         .filter(|pod| pod.is_active() && pod.label(barque_api::pod_move::REPLACES).is_empty())
                         .collect(),
                     desired: replicas,
-                    available: set.and_then(|set| set.object().integer(&["status", "availableReplicas"])).unwrap_or(0),
+                    available,
                     missing: replicas - count("updatedReplicas"),
                     old: count("replicas") - count("updatedReplicas"),
+                    old_available: count("availableReplicas") - available,
                 }
             }
             STATEFUL_SETS => Self {
@@ -172,6 +185,7 @@ impl Rollout {
                 available: count("availableReplicas"),
                 missing: replicas - partition(object).unwrap_or(0) - count("updatedReplicas"),
                 old: 0,
+                old_available: 0,
             },
             _ => Self {
                 pods: newest().and_then(|it| it.object().label(REVISION_LABEL)).map(of_revision).unwrap_or_default(),
@@ -179,6 +193,7 @@ impl Rollout {
                 available: count("numberAvailable"),
                 missing: count("desiredNumberScheduled") - count("updatedNumberScheduled"),
                 old: 0,
+                old_available: 0,
             },
         }
     }
@@ -189,8 +204,8 @@ impl Rollout {
             let ready = self.pods.iter().filter(|pod| pod.is_ready()).count();
             return Some(format!("{ready} of {} ready", self.desired));
         }
-        // To the controller a completed Pod is unavailable, so it keeps the old one.
-        (self.old > 0 && completed == 0).then(|| format!("old Pods left: {}", self.old))
+        // To the controller a completed Pod is unavailable, so it keeps the old one. That matters only if it still runs.
+        (self.old > 0 && (completed == 0 || self.old_available > 0)).then(|| format!("old Pods left: {}", self.old))
     }
 }
 

@@ -84,6 +84,17 @@ impl Pod {
         !restart.is_empty() && !containers.is_empty() && containers.iter().all(|it| exit_code(it) == Some(0))
     }
 
+    /// Whether a container runs or has run.
+    pub fn has_run(&self) -> bool {
+        let has_run = |it: &Value| it.at("state").given("running").or(termination(it)).is_some();
+        self.status.list("containerStatuses").iter().any(has_run)
+    }
+
+    /// How it has completed.
+    pub fn ended(&self) -> String {
+        self.status.list("containerStatuses").first().map(|container| self.describe(container)).unwrap_or_default()
+    }
+
     /// Why it is not expected to become ready.
     pub fn failure(&self, restart: &str, now: i64) -> Option<String> {
         // Time behind a scheduling gate does not count.

@@ -1,9 +1,11 @@
 //! Workloads and their Pods as controllers and agents leave them.
 
+use barque_api::manifest::RevisionDetails;
 use barque_store::{Draft, Key, Op};
 use serde_json::json;
 
 use super::*;
+use crate::pipeline::releases::record::{Changed, Member, Phase, Release};
 
 const SINCE: i64 = 1000;
 const HEALTHY: Health = Health::Healthy { restarts: 0 };
@@ -35,6 +37,12 @@ fn crashed(restarts: u64) -> Value {
 
 fn ended(code: i64) -> Value {
     json!({"name": "main", "state": {"terminated": {"reason": "Error", "exitCode": code}}})
+}
+
+fn revision(revision: u64) -> Release {
+    let [namespace, namespace_uid, name] = ["ns", "ns", "shop"].map(str::to_owned);
+    let objects = vec![Member { uid: "web".to_owned(), ..Member::default() }];
+    Release { namespace, namespace_uid, name, revision, objects, ..Release::default() }
 }
 
 /// The workload is called `web`. Each object's uid is its name.
@@ -99,6 +107,23 @@ impl Scene {
         health(&self.0, self.workload(), SINCE, SINCE + seconds)
     }
 
+    /// What a revision that replaces the template of `web` would record.
+    fn must_keep_running(&self, release: &Release) -> Vec<String> {
+        let [storage, namespace, name, uid] = [DEPLOYMENTS, "ns", "web", "web"].map(str::to_owned);
+        let member = Member { storage, namespace, name, uid, ..Member::default() };
+        let version = |restart: &str| json!({"metadata": {"annotations": {"barque.dev/restart": restart}}});
+        let [before, after] = ["on-failure", "no"].map(|restart| Some(json!({"spec": {"template": version(restart)}})));
+        exits::must_keep_running(&self.0, release, &[Changed { member, before, after, ..Changed::default() }]).unwrap()
+    }
+
+    fn record(&mut self, release: &Release, must_keep_running: Vec<String>) {
+        let namespace = Object::from_value(json!({"metadata": {"name": "ns", "uid": "ns"}})).unwrap();
+        self.0.stage(&Op::Put(Key::new("namespaces", "", "ns"), Draft::encode(&namespace)));
+        let mut details = RevisionDetails::default();
+        details.must_keep_running = must_keep_running;
+        self.0.stage(&release.put_with(&details));
+    }
+
     fn stuck(&self) -> Vec<String> {
         stuck_pods(&self.0, self.workload()).iter().map(|pod| pod.uid().to_owned()).collect()
     }
@@ -130,6 +155,59 @@ fn a_container_that_is_not_restarted_is_judged_by_its_exit_code() {
     assert_eq!(judge("no", ended(1)), failed("Pod new, container main: exit code 1 (Error), restarts: 0"));
     assert!(matches!(judge("on-failure", crashed(1)), Health::Waiting(_)));
     assert!(matches!(judge("on-failure:1", crashed(1)), Health::Failed(_)));
+}
+
+#[test]
+fn a_service_with_a_port_or_its_own_health_check_must_not_end() {
+    let failure = || {
+        let why = "a service with a port or a health check must keep running";
+        failed(&format!("Pod new, container main: exit code 0 (Error), restarts: 0; {why}"))
+    };
+    let (port, probe) = (json!({"ports": [{"containerPort": 80}]}), json!({"readinessProbe": {}}));
+    for (created, container, image, expected) in [
+        (SINCE, &port, "null", failure()),
+        (SINCE, &probe, r#"{"name": "app"}"#, failure()),
+        (SINCE, &probe, r#"{"name": "app", "healthcheck": {"command": ["true"]}}"#, HEALTHY),
+        (SINCE - 1, &port, "null", waiting("0 of 1 ready")),
+    ] {
+        let mut scene = Scene::deployment("no", created, ended(0));
+        scene.set(&["spec", "template", "spec", "containers"], json!([container]));
+        scene.set(&["metadata", "annotations", "barque.dev/image"], json!(image));
+        assert_eq!(scene.after(0), expected, "{container} {image}");
+    }
+}
+
+#[test]
+fn a_service_that_has_ended_is_not_healthy_while_its_predecessor_runs() {
+    let mut scene = Scene::deployment("no", SINCE, ended(0));
+    scene.set(&["status", "availableReplicas"], json!(1));
+    assert_eq!(scene.after(0), waiting("old Pods left: 1"));
+    assert_eq!(scene.must_keep_running(&revision(3)), ["web"]);
+}
+
+#[test]
+fn an_updated_service_may_end_only_if_it_had_ended_or_never_run() {
+    for (before, may_end) in
+        [(running(0), false), (ended(1), false), (ended(0), true), (blocked("ImagePullBackOff"), true)]
+    {
+        let recorded = Scene::deployment("no", 0, before.clone()).must_keep_running(&revision(2));
+        let mut scene = Scene::deployment("no", SINCE, ended(0));
+        scene.record(&revision(2), recorded);
+        let health = scene.after(0);
+        assert!(if may_end { health == HEALTHY } else { matches!(health, Health::Failed(_)) }, "{before}: {health:?}");
+        scene.record(&revision(3), Vec::new());
+        assert_eq!(scene.after(0), HEALTHY, "only the newest revision counts");
+    }
+}
+
+#[test]
+fn a_revision_that_is_superseded_passes_on_what_must_keep_running_except_to_a_rollback() {
+    let mut scene = Scene::deployment("no", SINCE, blocked("ContainerCreating"));
+    scene.record(&revision(2), vec!["web".to_owned(), "pruned".to_owned()]);
+    assert_eq!(scene.must_keep_running(&revision(3)), ["web"]);
+    assert!(scene.must_keep_running(&Release { undoes: Some(2), ..revision(3) }).is_empty());
+    scene.record(&Release { phase: Phase::Failed, ..revision(2) }, vec!["web".to_owned()]);
+    assert!(scene.must_keep_running(&revision(3)).is_empty());
 }
 
 #[test]
