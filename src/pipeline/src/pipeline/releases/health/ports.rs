@@ -82,5 +82,8 @@ pub fn refusal(
     if taken.iter().filter_map(|it| it.holder.as_ref()).any(|it| &*it.object.namespace == service.namespace()) {
         lines.push("If the other Service has left the release's files, pass --prune.".to_owned());
     }
+    if compose.is_some() && taken.iter().any(|it| it.protocol == "TCP" && matches!(it.number, 80 | 443)) {
+        lines.push("Or pass --waive ingress-ports to publish it at a port that the cluster chooses.".to_owned());
+    }
     lines.join("\n  ")
 }

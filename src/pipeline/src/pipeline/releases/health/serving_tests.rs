@@ -157,7 +157,8 @@ fn a_refusal_has_the_compose_lines_that_fix_it() {
   Or, for HTTP, remove the port and let the ingress add-on route a host name:
     labels:
       traefik.http.routers.web.rule: Host(`shop.example.com`)
-      traefik.http.services.web.loadbalancer.server.port: 3000";
+      traefik.http.services.web.loadbalancer.server.port: 3000
+  Or pass --waive ingress-ports to publish it at a port that the cluster chooses.";
     assert_eq!(
         ports::refusal(&scene.snapshot, &service, &[&port_80_of("kube-system", "traefik")], |_| false),
         expected
