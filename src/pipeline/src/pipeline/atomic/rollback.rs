@@ -4,16 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_api::hooks::Outcome::{Failed, Pending, Skipped};
+use barque_api::hooks::{self, accompanies};
 use barque_api::{Object, Reason, StatusError};
 use barque_store::{Key, Record, Snapshot};
 use serde_json::{Value, json};
 
 use super::action::{Action, was_created};
 use super::recording::{Intent, Undoing, forbidden};
-use super::{Item, MAX_REASON_CHARS, Outcome};
+use super::resolve::resolve;
+use super::{Address, Item, MAX_REASON_CHARS, Outcome};
+use crate::auth::{Decision, User};
 use crate::pipeline::releases::protect::{Protected, is_lasting};
-use crate::pipeline::releases::{self, Changed, Health, Member, Phase, Policy, Release, health};
+use crate::pipeline::releases::{self, Changed, Health, Member, Phase, Policy, Release, health, settings};
 use crate::pipeline::{Pipeline, RequestContext};
+
+/// A hook that is a ConfigMap or Secret, as a revision has recorded it.
+struct Setting {
+    address: Address,
+    manifest: Value,
+    /// See [`hooks::Hooks::author`].
+    author: String,
+}
 
 impl Pipeline {
     /// The items that undo the revisions after `to`, up to `latest`. [`Pipeline::apply_release`]
@@ -48,7 +59,7 @@ impl Pipeline {
         if undone.len() as u64 != latest - to {
             return Err(unrecorded(to + 1));
         }
-        let changes = releases::changes(&snapshot, undone).map_err(unrecorded)?;
+        let mut changes = releases::changes(&snapshot, undone).map_err(unrecorded)?;
         let members = match target {
             Some(target) => target.objects.clone(),
             None if to == 0 => Vec::new(),
@@ -84,8 +95,81 @@ impl Pipeline {
             open.retain(|run| run.phase == "post-install");
             intent.hooks.runs.extend(open);
         }
+        if target.is_some() {
+            self.add_hook_settings(request, &snapshot, &revisions, &mut changes, &mut intent).await?;
+        }
         let items = self.undo_items(request, &snapshot, undone, changes, &mut intent)?;
         Ok((items, intent))
+    }
+
+    /// Adds what upgrades did to the hooks that are ConfigMaps or Secrets, which are in no revision's contents.
+    /// `revisions` are the one to return to, and those that are undone.
+    async fn add_hook_settings(
+        &self,
+        request: &RequestContext,
+        snapshot: &Snapshot,
+        revisions: &[Release],
+        changes: &mut BTreeMap<Key, Vec<Changed>>,
+        intent: &mut Intent,
+    ) -> Result<(), StatusError> {
+        let Some((target, undone)) = revisions.split_first() else { return Ok(()) };
+        let mut newest: BTreeMap<Key, Setting> = BTreeMap::new();
+        for release in undone {
+            newest.extend(self.hook_settings(snapshot, release)?);
+        }
+        for (key, earlier) in self.hook_settings(snapshot, target)? {
+            // An install hook, as with a random password, is recorded anew but never applied again.
+            let Some(later) = newest.get(&key).filter(|it| accompanies(&it.manifest, "upgrade")) else { continue };
+            if undone.iter().flat_map(|it| &it.objects).any(|it| it.applied && it.key() == key) {
+                continue;
+            }
+            // Undoing what an earlier rollback did to it would bring back the value that had failed.
+            changes.remove(&key);
+            if settings::data(&earlier.manifest) == settings::data(&later.manifest) {
+                continue;
+            }
+            let member = Member {
+                storage: key.resource.to_string(),
+                namespace: key.object.namespace.to_string(),
+                name: key.object.name.to_string(),
+                display: hooks::name(&later.manifest),
+                ..Member::default()
+            };
+            if !self.may_restore(&request.user, revisions, &earlier, later).await {
+                intent.keep(&member, "this user, or the one who applied the hook, may not patch it");
+            } else if let Some(live) = snapshot.get(&key) {
+                let live = live.object_once();
+                let step = settings::step(member, &earlier.manifest, &later.manifest, &live, &intent.field_manager);
+                changes.insert(key, vec![step]);
+            }
+        }
+        Ok(())
+    }
+
+    fn hook_settings(&self, snapshot: &Snapshot, release: &Release) -> Result<BTreeMap<Key, Setting>, StatusError> {
+        let recorded = release.hooks(snapshot)?.unwrap_or_default();
+        let addresses = resolve(&recorded.objects, &recorded.namespace, &self.registry(), snapshot);
+        let mut found = BTreeMap::new();
+        for (manifest, address) in recorded.objects.into_iter().zip(addresses) {
+            if let Some(address) = address.ok().filter(|it| matches!(&*it.key.resource, "configmaps" | "secrets")) {
+                found.insert(address.key.clone(), Setting { address, manifest, author: recorded.author.clone() });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Recording a hook takes no right to its object. So its authors need that right too, or they could have an
+    /// administrator's rollback write anything anywhere.
+    async fn may_restore(&self, user: &User, revisions: &[Release], earlier: &Setting, later: &Setting) -> bool {
+        for name in [&user.name, &earlier.author, &later.author] {
+            let applier = || revisions.iter().rfind(|it| it.user.name == *name).map(|it| User::from(&it.user));
+            let known = if *name == user.name { Some(user.clone()) } else { applier() };
+            let Some(known) = known else { return false };
+            if self.decide_fully(&known, &earlier.address.attributes).await != Decision::Allow {
+                return false;
+            }
+        }
+        true
     }
 
     /// An item for each object, except for those that are protected.
