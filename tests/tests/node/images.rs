@@ -1,6 +1,8 @@
 //! Pulls from a real registry with TLS and passwords, private images, and archives.
 
+mod builds;
 mod copies;
+mod growth;
 mod registry;
 mod shipping;
 mod workstation;

@@ -15,6 +15,7 @@ mod namespaces;
 mod node_local;
 mod pressure;
 mod surroundings;
+mod verdicts;
 mod volumes;
 
 use barque_tests::cluster::is_ready;
