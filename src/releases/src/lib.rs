@@ -6,6 +6,7 @@
 
 mod actions;
 mod baseline;
+mod jobs;
 mod judge;
 mod revisions;
 mod workloads;
@@ -20,6 +21,7 @@ use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 use barque_store::{Op, Snapshot, Term};
 
 use actions::NAME;
+pub use jobs::replaced_jobs_duty;
 use revisions::Revisions;
 use workloads::Workloads;
 
@@ -63,7 +65,8 @@ struct Trim;
 impl Loop for Trim {
     const NAME: &'static str = "release-history";
     const WATCHES: &'static [&'static str] = &[RELEASES, "namespaces"];
-    const REST: Duration = Duration::from_mins(1);
+    /// Short, because an expired revision keeps its images.
+    const REST: Duration = Duration::from_secs(1);
 
     async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
         let expired = releases::expired(&pass.context.store.view().snapshot());

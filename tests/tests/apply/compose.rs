@@ -1,9 +1,11 @@
-//! A Compose application on two hosts, used from a third.
+//! A Compose application on two hosts, used from a third, and what many deploys of one leave.
 
 use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
 use barque_tests::hosts::{Hosts, Plan};
-use barque_tests::wait::eventually_by_command;
-use barque_tests::{data, eventually, process};
+use barque_tests::wait::{DEADLINE, eventually_by_command};
+use barque_tests::{Cluster, Options, data, eventually, process};
+use serde_json::json;
+use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compose_application_runs() {
@@ -40,4 +42,39 @@ async fn a_compose_application_runs() {
         if status["updatedReplicas"] == 2 && status["readyReplicas"] == 2 { Ok(()) } else { Err(status.to_string()) }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_job_of_a_changed_task_goes_with_its_revision() {
+    let cluster = Cluster::start(Options::simulated(1)).await;
+    cluster.await_nodes(1).await;
+    let client = cluster.client();
+    let deploy = async |version: u32| {
+        let task = json!({
+            "image": format!("migrate:{version}"),
+            "deploy": {"mode": "replicated-job"},
+            "annotations": {"simulated.barque.io/run-seconds": "0"},
+        });
+        let file = json!({"name": "shop", "services": {"migrate": task}}).to_string();
+        let mut command = Command::new(process::barque());
+        command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig()).args(["apply", "-f", "-"]);
+        let output = process::run(command, file.as_bytes(), DEADLINE).await.unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    };
+    let items = async |path: &str| client.get(path).await.unwrap().expect(200).json()["items"].take();
+    let history = "/barque/v1/releases/shop/shop";
+    for version in 1..=13 {
+        deploy(version).await;
+    }
+    for path in [history, "/apis/batch/v1/namespaces/shop/jobs", "/api/v1/namespaces/shop/pods"] {
+        eventually(&format!("{path} lists ten"), || async {
+            let count = items(path).await.as_array().unwrap().len();
+            if count == 10 { Ok(()) } else { Err(count) }
+        })
+        .await;
+    }
+    // A member that is gone is no change: each new revision would make another expire.
+    deploy(13).await;
+    let revisions = items(history).await;
+    assert_eq!(revisions.as_array().unwrap().iter().filter_map(|it| it["revision"].as_u64()).max(), Some(13));
 }
