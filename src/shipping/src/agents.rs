@@ -138,7 +138,13 @@ impl Agent {
     pub async fn commit(&self, name: &Name, load: bool) -> Result<(), NodeError> {
         let mut request = ShippedCommit::default();
         (request.image, request.load) = (name.to_string(), load);
-        self.within(COMMIT_TIMEOUT, self.client().commit(request)).await.map(drop)
+        self.within(COMMIT_TIMEOUT, self.client().commit(request)).await.map(drop).map_err(|mut error| {
+            // Another node has accepted what is copied, but agents of 0.4.0 refuse compressed layers.
+            if !load && error.code == Code::InvalidArgument {
+                error.message.push_str("; upgrade its agent if it runs 0.4.0");
+            }
+            error
+        })
     }
 
     pub async fn read(&self, name: &Name, from: &Position) -> Result<Streaming<ImageBytes>, NodeError> {

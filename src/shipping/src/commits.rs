@@ -1,7 +1,7 @@
 //! The end of an upload: Docker's verdict, and the second copy. It runs in the background on the master that was
 //! asked. Every step can be repeated, so another master that is asked simply does the same.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,12 +14,12 @@ use barque_store::{Store as _, aside};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
 use tracing::{info, warn};
 
-use crate::agents::{Agent, all_failed};
-use crate::nodes::{self, Node};
+use crate::agents::{Agent, NodeError, all_failed};
 use crate::records::{self, Image};
-use crate::{Shipping, placement};
+use crate::{Shipping, nodes, placement};
 
 const WAIT: Duration = Duration::from_secs(5);
 const BUSY_WAIT: Duration = Duration::from_secs(1);
@@ -129,15 +129,23 @@ impl Shipping {
         // The node must check the contents that were charged, whatever a refused request has told it since.
         agent.prepare(image.contents()).await?;
         // A failed load ends the copy. A failed copy waits for the load, which may be its cause.
-        let copy = async { Ok(self.replicate(image, node, progress).await) };
-        let ((), copied) = futures::future::try_join(agent.commit(image.name(), true), copy).await?;
-        let done = copied?;
+        let copy = async { Ok::<_, NodeError>(self.replicate(image, node, progress).await) };
+        let done = match futures::future::try_join(agent.commit(image.name(), true), copy).await {
+            Ok(((), copied)) => copied?,
+            Err(error) => {
+                if error.code == Code::ResourceExhausted {
+                    self.make_room_for_load(image, node).await?;
+                }
+                return Err(error.into());
+            }
+        };
         let now = self.pipeline.world().now().as_second();
         let finish = |image: &mut Image| {
             // However long the upload took, the apply gets its time.
             if !image.is_uploaded {
                 (image.is_uploaded, image.shipped_at) = (true, now);
             }
+            image.sent.avoid.clear();
             for holder in &done.nodes {
                 image.add_holder(holder);
             }
@@ -146,7 +154,20 @@ impl Shipping {
         Ok(done)
     }
 
+    /// A load takes more room than the files, so it is often refused first. If the sender has no other node left
+    /// to try, old images give way, and its next attempt finds room.
+    async fn make_room_for_load(&self, image: &Image, node: &str) -> Result<(), StatusError> {
+        let tried: BTreeSet<String> = image.sent.avoid.iter().cloned().chain([node.to_owned()]).collect();
+        let nodes = nodes::all(&self.store.view().snapshot());
+        let platform = &image.contents().platform;
+        if nodes.values().all(|it| !it.is_usable() || it.platform != *platform || tried.contains(&it.name)) {
+            self.make_disk_room(image.contents(), &tried).await?;
+        }
+        Ok(())
+    }
+
     /// A recorded holder is tried first, but counts only once it has confirmed its copy like any other node.
+    /// A node that refuses is passed over like one that is down, and the leader makes the copy later.
     async fn replicate(&self, image: &Image, node: &str, progress: &Progress) -> Outcome {
         let snapshot = self.store.view().snapshot();
         let nodes = nodes::all(&snapshot);
@@ -157,10 +178,8 @@ impl Shipping {
         let gone = || StatusError::new(Reason::ServiceUnavailable, format!("node {node} was deleted"));
         let mut holders = vec![nodes.get(node).ok_or_else(gone)?];
         let (sources, mut failures) = ([node.to_owned()], Vec::new());
-        let is_spread = |holders: &[&Node]| !ranked.iter().any(|node| nodes::adds_zone(holders, node));
         for target in placement::targets(&ranked, &holders) {
-            let is_wanted = nodes::adds_zone(&holders, target) || (holders.len() < 2 && is_spread(&holders));
-            if is_wanted && failures.len() < MAX_TARGETS {
+            if nodes::improves(&holders, target) && failures.len() < MAX_TARGETS {
                 *progress.target.lock() = Some(target.name.clone());
                 match self.copy_to(image, &sources, &target.name, &progress.bytes).await {
                     Ok(()) => holders.push(target),
@@ -169,9 +188,6 @@ impl Shipping {
             }
         }
         *progress.target.lock() = None;
-        if !is_spread(&holders) {
-            return Err(all_failed("no node in a second zone can take a copy of the image", &failures));
-        }
         let mut done = Replication::default();
         (done.is_done, done.nodes) = (true, holders.iter().map(|node| node.name.clone()).collect());
         if nodes.values().any(|node| node.is_real() && nodes::improves(&holders, node)) {

@@ -18,7 +18,8 @@ use crate::agents::{Agent, Listing, NodeError};
 use crate::nodes::{self, Nodes};
 use crate::plan::{Facts, Step};
 use crate::records::{self, IMAGES, Image};
-use crate::{Shipping, needs, placement, quota};
+use crate::spare::Spares;
+use crate::{Shipping, needs, placement, quota, saving};
 
 const NAME: &str = "shipped-images";
 /// For the nodes that are known to have images.
@@ -43,7 +44,10 @@ impl Duty for Shipping {
     }
 
     async fn run(&self, context: DutyContext) {
-        drive(Controller { master: self, started: Instant::now(), memory: Memory::default() }, &context).await;
+        let controller = Controller { master: self, started: Instant::now(), memory: Memory::default() };
+        let shipping = self.shared();
+        // Apart, so that uploads to the bucket never delay copies.
+        tokio::join!(drive(controller, &context), saving::drive(&shipping, &context));
     }
 }
 
@@ -64,6 +68,7 @@ struct Memory {
     is_searching: bool,
     /// Since when.
     unready: BTreeMap<String, Instant>,
+    pressed: BTreeMap<String, Instant>,
     unneeded: BTreeMap<Name, Instant>,
     stray: BTreeMap<Name, Instant>,
     /// They end with the term.
@@ -225,9 +230,12 @@ impl Controller<'_> {
         let (nodes, needs) = (nodes::all(snapshot), needs::of(snapshot, &names.map(Name::namespace).collect()));
         let down = nodes.values().filter(|node| !node.is_usable()).map(|node| node.name.clone());
         let unready = durations(&mut self.memory.unready, down);
+        let full = nodes.values().filter(|node| node.has_disk_pressure).map(|node| node.name.clone());
+        let pressed = durations(&mut self.memory.pressed, full);
         let spare = images.iter().map(Image::name).filter(|name| !needs.contains_key(*name)).cloned();
         let unneeded = durations(&mut self.memory.unneeded, spare);
-        (images, Facts { snapshot, now: pass.context.world.now(), nodes, needs, listings, unready, unneeded })
+        let (now, spares) = (pass.context.world.now(), Spares::of(&images, self.master.collects_garbage()));
+        (images, Facts { snapshot, now, nodes, needs, spares, listings, unready, pressed, unneeded })
     }
 
     fn start_copies(&mut self, facts: &Facts<'_>, mut images: Vec<Image>) {
@@ -242,14 +250,14 @@ impl Controller<'_> {
             if memory.copying.len() >= MAX_COPIES
                 || own.count() >= MAX_COPIES_PER_NAMESPACE
                 || memory.copying.values().any(|(other, _)| other == name)
-                || !facts.held(name).values().any(|held| held.is_whole)
+                || !(image.is_saved || facts.held(name).values().any(|held| held.is_whole))
             {
                 continue;
             }
             let preferred = self.master.preferred_nodes(facts.snapshot, name.namespace());
             let mut ranked = placement::ranked(&facts.nodes, &preferred, &images, image.contents());
             ranked
-                .retain(|node| node.is_schedulable && !memory.failed.contains_key(&(name.clone(), node.name.clone())));
+                .retain(|node| node.takes_copies() && !memory.failed.contains_key(&(name.clone(), node.name.clone())));
             let Some(target) = placement::targets(&ranked, &holders).first().copied() else { continue };
             let copy = (name.clone(), target.name.clone());
             let (master, (name, node)) = (self.master.shared(), copy.clone());

@@ -129,6 +129,10 @@ pub fn adds_zone(holders: &[&Node], node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use barque_api::Object;
+    use barque_store::{Draft, Key, Op};
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -141,6 +145,18 @@ mod tests {
             ("simulated://0.4.0", "v1.36.0-barque.0.4.0", Runtime::Simulated),
         ] {
             assert_eq!(runtime(engine, kubelet), expected, "{engine} {kubelet}");
+        }
+    }
+
+    #[test]
+    fn only_agents_of_the_first_version_need_plain_layers() {
+        for (version, expected) in [("0.3.0", false), ("0.4.0", true), (env!("CARGO_PKG_VERSION"), false)] {
+            let kubelet = format!("v1.36.0-barque.{version}");
+            let info = json!({"containerRuntimeVersion": "docker://28", "kubeletVersion": kubelet});
+            let node = Object::from_value(json!({"metadata": {"name": "n"}, "status": {"nodeInfo": info}})).unwrap();
+            let mut snapshot = Snapshot::default();
+            snapshot.stage(&Op::Put(Key::new("nodes", "", "n"), Draft::encode(&node)));
+            assert_eq!(all(&snapshot)["n"].needs_plain_layers, expected, "{version}");
         }
     }
 }

@@ -13,12 +13,15 @@ use crate::agents::{Held, Listing};
 use crate::needs::Needs;
 use crate::nodes::{self, Node, Nodes};
 use crate::records::{self, IMAGES, Image};
+use crate::spare::Spares;
 
 /// A reboot causes no copy.
 const UNREADY_GRACE: Duration = Duration::from_mins(2);
 /// Files that were used more recently may be part of a transfer.
 const MIN_IDLE: Duration = Duration::from_mins(10);
 const KEEP_SINCE_SHIPPED: Duration = Duration::from_hours(24);
+/// Unless it has this many newer ones in its repository. Helm, whose history is not read, keeps as many revisions.
+const KEPT_PER_REPOSITORY: usize = 10;
 /// Bridges a workload that is deleted and created again.
 const KEEP_SINCE_NEEDED: Duration = Duration::from_mins(10);
 const KEEP_INCOMPLETE: Duration = Duration::from_hours(1);
@@ -31,10 +34,12 @@ pub struct Facts<'a> {
     pub nodes: Nodes,
     /// Of all namespaces that occur in the records or the listings.
     pub needs: Needs,
+    pub spares: Spares,
     /// Of the nodes that have responded in this pass.
     pub listings: BTreeMap<String, Listing>,
-    /// For how long this leader has seen each node not ready, and each image unneeded.
+    /// For how long this leader has seen each node not ready or under disk pressure, and each image unneeded.
     pub unready: BTreeMap<String, Duration>,
+    pub pressed: BTreeMap<String, Duration>,
     pub unneeded: BTreeMap<Name, Duration>,
 }
 
@@ -62,9 +67,19 @@ impl Facts<'_> {
             return Step { record: None, remove: everywhere() };
         }
         next.namespace_uid = records::namespace_uid(self.snapshot, image.name().namespace());
-        let remove = if image.is_uploaded { self.surplus(image, &held) } else { BTreeSet::new() };
+        let mut remove = BTreeSet::new();
+        if image.is_uploaded {
+            remove = self.relief(image, &held);
+            // Never both: each counts on copies that the other may take.
+            if remove.is_empty() {
+                remove = self.surplus(image, &held);
+            }
+        }
         for node in &remove {
             next.forget(node);
+        }
+        if !remove.is_empty() && next.nodes().is_empty() {
+            return Step { record: None, remove };
         }
         next.short_since = self.shortage(&next).map(|_| image.short_since.unwrap_or(self.now.as_second()));
         Step { record: Some(next), remove }
@@ -92,13 +107,30 @@ impl Facts<'_> {
     fn is_expired(&self, image: &Image, held: &BTreeMap<&str, Held>) -> bool {
         let (age, unneeded) = (image.age(self.now), self.unneeded.get(image.name()).copied());
         if image.is_uploaded {
-            return unneeded >= Some(KEEP_SINCE_NEEDED) && age.or(unneeded) >= Some(KEEP_SINCE_SHIPPED);
+            let is_replaced = self.spares.collects_garbage && self.spares.newer(image) >= KEPT_PER_REPOSITORY;
+            return unneeded >= Some(KEEP_SINCE_NEEDED)
+                && (is_replaced || age.or(unneeded) >= Some(KEEP_SINCE_SHIPPED));
         }
         let is_silent = |node: &String| self.nodes[node].is_usable() && !self.listings.contains_key(node);
         // Pods may be running from files that a restored cluster has no complete record of.
         let is_in_use = self.needs.contains_key(image.name()) && held.values().any(|it| it.is_whole);
         let is_active = image.nodes().iter().any(is_silent) || held.values().any(|it| it.idle < KEEP_INCOMPLETE);
         age.is_none_or(|age| age >= KEEP_INCOMPLETE) && !is_in_use && !is_active
+    }
+
+    /// The copies that nodes under disk pressure give up before they evict a Pod.
+    fn relief(&self, image: &Image, held: &BTreeMap<&str, Held>) -> BTreeSet<String> {
+        let need = self.needs.get(image.name());
+        let is_safe =
+            held.iter().any(|(node, it)| it.is_whole && self.nodes.get(*node).is_some_and(Node::takes_copies));
+        let may_go = is_safe || self.spares.may_go(image, need, self.now);
+        let gives_way = |node: &str| match (self.pressed.get(node), need) {
+            (None, _) => false,
+            (Some(_), Some(need)) => may_go && !need.nodes.contains(node),
+            // The condition outlasts the shortage by minutes. An image that has found room since is awaiting its apply.
+            (Some(pressed), None) => may_go || image.age(self.now) >= Some(*pressed),
+        };
+        held.keys().copied().filter(|node| gives_way(node)).map(str::to_owned).collect()
     }
 
     /// The idle copies beyond two confirmed ones, which are in two zones if the cluster has two.
@@ -124,7 +156,7 @@ impl Facts<'_> {
         }
         let mut holders: Vec<&Node> = image.holders.iter().filter_map(|node| self.nodes.get(node)).collect();
         holders.retain(|node| node.is_schedulable && self.unready.get(&node.name).is_none_or(|it| *it < UNREADY_GRACE));
-        let helps = |node: &Node| node.is_usable() && node.is_schedulable && nodes::improves(&holders, node);
+        let helps = |node: &Node| node.takes_copies() && nodes::improves(&holders, node);
         let is_short = holders.is_empty() || self.nodes.values().any(helps);
         is_short.then_some(holders)
     }

@@ -1,23 +1,22 @@
-//! Whether a namespace has room for an image, and what must go for it. No I/O.
+//! Whether a namespace or a disk has room for an image, and what must go for it. No I/O.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use barque_admin::volume_backups::size;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::{Reason, StatusError};
 use barque_images::shipped::Contents;
-use barque_store::tables::{Table, registry};
+use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Op, Precondition, Snapshot};
 
-use crate::needs;
+use crate::needs::{self, Needs};
 use crate::records::{self, Image, used_bytes};
+use crate::spare::Spares;
 
 /// Namespaces share a fixed number of these, so that none is ever deleted.
 const ADDED: Table<u64> = Table::new(registry::IMAGES_ADDED);
 const MAX_IMAGES: usize = 500;
-/// A younger image may still be waiting for its apply.
-const MIN_AGE: Duration = Duration::from_mins(15);
 
 /// Makes two transactions conflict that add images to one namespace.
 pub fn guard(snapshot: &Snapshot, namespace: &str) -> (Precondition, Op) {
@@ -39,7 +38,13 @@ pub struct Room {
     pub evicted: Vec<Image>,
 }
 
-pub fn make_room(snapshot: &Snapshot, new: &Contents, limit: Option<u64>, now: Timestamp) -> Result<Room, StatusError> {
+pub fn make_room(
+    snapshot: &Snapshot,
+    new: &Contents,
+    limit: Option<u64>,
+    collects_garbage: bool,
+    now: Timestamp,
+) -> Result<Room, StatusError> {
     let (namespace, files) = (new.name.namespace(), new.files());
     let (mut room, mut kept) = (Room::default(), Vec::new());
     for image in records::with_orphans(snapshot, namespace)? {
@@ -65,17 +70,14 @@ pub fn make_room(snapshot: &Snapshot, new: &Contents, limit: Option<u64>, now: T
     }
 
     let needs = needs::of(snapshot, &BTreeSet::from([namespace]));
-    let is_spare = |image: &Image| !needs.contains_key(image.name()) && image.age(now) >= Some(MIN_AGE);
-    // Those that must stay, and then the others from the newest.
-    kept.sort_by_key(|image| (is_spare(image), std::cmp::Reverse(image.attempt)));
-    let fixed = kept.partition_point(|image| !is_spare(image));
-    let lengths: Vec<usize> = (fixed..=kept.len()).collect();
-    if let Some(spared) = lengths.partition_point(|length| fits(&kept[..*length])).checked_sub(1) {
-        room.evicted = kept.split_off(fixed + spared);
+    let spares = Spares::of(&kept, collects_garbage);
+    let fixed = rank(&mut kept, &needs, |image| spares.may_go(image, needs.get(image.name()), now));
+    if let Some(length) = most_that_fit(&kept, fixed, fits) {
+        room.evicted = kept.split_off(length);
         return Ok(room);
     }
     let (used, wanted) = (used_bytes(kept[..fixed].iter().map(Image::contents)), total(&kept[..fixed]));
-    let advice = "remove some with `barque image list` and `barque image remove`";
+    let advice = format!("remove some with `barque image list -n {namespace}` and `barque image remove NAME`");
     let why = match limit.filter(|limit| wanted > *limit) {
         Some(limit) => {
             let [limit, more, used] = [limit, wanted - used, used].map(size);
@@ -88,4 +90,41 @@ pub fn make_room(snapshot: &Snapshot, new: &Contents, limit: Option<u64>, now: T
         None => format!("namespace {namespace} may have {MAX_IMAGES} images, and all are in use or new: {advice}"),
     };
     Err(StatusError::new(Reason::Forbidden, why))
+}
+
+/// The images of its namespace that go because the disks of the `full` nodes have no room for a new one.
+///
+/// They free as much as it adds and no more, since a disk may be full for other reasons. If they cannot, those that
+/// rollbacks need stay.
+pub fn make_disk_room(
+    snapshot: &Snapshot,
+    new: &Contents,
+    full: &BTreeSet<String>,
+    collects_garbage: bool,
+    now: Timestamp,
+) -> Result<Vec<Image>, DecodeError> {
+    let namespace = new.name.namespace();
+    let mut kept = records::list(snapshot, namespace)?;
+    kept.retain(|image| *image.name() != new.name);
+    let (needs, spares) = (needs::of(snapshot, &BTreeSet::from([namespace])), Spares::of(&kept, collects_garbage));
+    let helps = |image: &Image| !image.nodes().is_disjoint(full) && spares.may_go(image, needs.get(image.name()), now);
+    let fixed = rank(&mut kept, &needs, helps);
+    let used = used_bytes(kept.iter().map(Image::contents));
+    let fits = |kept: &[Image]| used_bytes(kept.iter().map(Image::contents).chain([new])) <= used;
+    let length = most_that_fit(&kept, fixed, fits)
+        .unwrap_or_else(|| fixed + kept[fixed..].partition_point(|image| needs.contains_key(image.name())));
+    Ok(kept.split_off(length))
+}
+
+/// Puts first the images that must stay, and returns their number. Those that rollbacks need follow, and then the
+/// unneeded ones, both from the newest.
+fn rank(images: &mut [Image], needs: &Needs, is_spare: impl Fn(&Image) -> bool) -> usize {
+    images.sort_by_cached_key(|image| (is_spare(image), !needs.contains_key(image.name()), Reverse(image.attempt)));
+    images.partition_point(|image| !is_spare(image))
+}
+
+/// How many of the ranked images can stay; `None` if not even the first `fixed` can.
+fn most_that_fit(images: &[Image], fixed: usize, fits: impl Fn(&[Image]) -> bool) -> Option<usize> {
+    let lengths: Vec<usize> = (fixed..=images.len()).collect();
+    lengths.partition_point(|length| fits(&images[..*length])).checked_sub(1).map(|spared| fixed + spared)
 }

@@ -1,6 +1,7 @@
 //! The pure parts, by data. A node's zone is the first letter of its name.
 
 mod format_tests;
+mod growth_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +27,7 @@ fn minute(minute: i64) -> Timestamp {
 
 /// It has 10 bytes of its own, shares 100 with all others, and was shipped at minute 0.
 fn image(number: u64, holders: &str) -> Image {
-    let blob = |digit: u64, size| Blob::new(digit.to_string().repeat(64).parse().unwrap(), size);
+    let blob = |number: u64, size| Blob::new(format!("{number:04x}").repeat(16).parse().unwrap(), size);
     let name = Name::new("shop", "web", &blob(number, 10).digest).unwrap();
     let contents = Contents::new(name, "linux/amd64".to_owned(), blob(number, 10), vec![blob(0, 100)]);
     let new = Image::new(NewImage::new(contents, String::new(), String::new()));
@@ -45,8 +46,7 @@ fn cluster() -> Nodes {
         runtime: Runtime::Docker,
         is_ready: true,
         is_schedulable: true,
-        is_tainted: false,
-        has_disk_pressure: false,
+        ..Node::default()
     };
     set("a1 a2 a3 b1").into_iter().map(|name| (name.clone(), node(name))).collect()
 }
@@ -62,8 +62,18 @@ fn facts<'a>(snapshot: &'a Snapshot, with: &str, without: &str, idle: u64) -> Fa
         Listing::from([(image(1, "").name().clone(), Held { is_whole: true, idle: Duration::from_mins(idle) })]);
     let mut listings: BTreeMap<_, _> = set(with).into_iter().map(|node| (node, listing.clone())).collect();
     listings.extend(set(without).into_iter().map(|node| (node, Listing::new())));
-    let (unready, unneeded) = Default::default();
-    Facts { snapshot, now: minute(0), nodes: cluster(), needs: Needs::new(), listings, unready, unneeded }
+    let (spares, unready, pressed, unneeded) = Default::default();
+    Facts {
+        snapshot,
+        now: minute(0),
+        nodes: cluster(),
+        needs: Needs::new(),
+        spares,
+        listings,
+        unready,
+        pressed,
+        unneeded,
+    }
 }
 
 #[test]
@@ -160,7 +170,7 @@ fn the_oldest_spare_images_make_room_and_a_size_cannot_be_understated() {
     }
     put(&mut snapshot, "pods", "shop", json!({"spec": {"image": image(1, "").name()}}));
     let evicted = |image: &Image, limit, now| {
-        let room = quota::make_room(&snapshot, image.contents(), Some(limit), minute(now));
+        let room = quota::make_room(&snapshot, image.contents(), Some(limit), true, minute(now));
         room.map(|room| room.evicted.iter().map(|it| it.attempt).collect::<Vec<_>>()).map_err(|error| error.reason)
     };
     let mut new = image(4, "");

@@ -30,15 +30,20 @@ impl Manager {
     pub(super) async fn relieve(&self, member: &Member, conditions: &[Condition]) {
         // Pods that were evicted and have not ended, which must not shield the others.
         let mut stuck: Vec<String> = Vec::new();
+        // The leader gets its time once for each shortage, not before each eviction.
+        let mut has_waited = false;
         loop {
             sleep(PERIOD).await;
             let breach = self.breaches().await.into_iter().find(|it| conditions.contains(&it.signal.condition()));
-            let Some(Breach { signal, threshold, available, .. }) = breach else { continue };
+            let Some(Breach { signal, threshold, available, .. }) = breach else {
+                has_waited = false;
+                continue;
+            };
             self.announce(member);
             tracing::warn!(signal = signal.name(), threshold, available, "eviction threshold met");
             self.node_event("Warning", "EvictionThresholdMet", format!("Attempting to reclaim {}", signal.resource()));
             stuck.retain(|uid| self.is_active(uid));
-            match self.reclaim_or_evict(signal, &stuck).await {
+            match self.reclaim_or_evict(signal, &stuck, &mut has_waited).await {
                 Ok(Some(uid)) => stuck.push(uid),
                 Ok(None) if self.breach(signal).await.is_none() => {}
                 Ok(None) => sleep(RETRY_PAUSE).await,
@@ -55,10 +60,23 @@ impl Manager {
     }
 
     /// Returns the uid of the Pod that was evicted, if any.
-    async fn reclaim_or_evict(&self, signal: Signal, stuck: &[String]) -> Result<Option<String>, Error> {
+    async fn reclaim_or_evict(
+        &self,
+        signal: Signal,
+        stuck: &[String],
+        has_waited: &mut bool,
+    ) -> Result<Option<String>, Error> {
         // Without the engine an eviction frees nothing, and all Pods would be condemned in turn.
         self.runtime.shared.engine.docker.ping().await?;
         if signal.condition() == Condition::Disk && self.sensors.covers_engine(signal) && self.reclaim(signal).await? {
+            return Ok(None);
+        }
+        // Shipped images lie on the disk of the volumes.
+        if signal.condition() == Condition::Disk
+            && self.sensors.covers_volumes(signal)
+            && !std::mem::replace(has_waited, true)
+            && self.await_removals(signal).await
+        {
             return Ok(None);
         }
         let mut candidates = self.active_pods();

@@ -23,6 +23,8 @@ use crate::pressure::control::Remains;
 const ORPHAN_PERIOD: Duration = Duration::from_mins(1);
 /// On a full disk each attempt drops one of an image's names and fails, until none is left.
 const REMOVAL_RETRIES: usize = 16;
+/// How long the leader has to remove shipped images before a Pod is evicted.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Manager {
     pub(super) async fn collect_containers(&self) {
@@ -88,6 +90,27 @@ impl Manager {
             }
         }
         Ok(false)
+    }
+
+    /// Waits while the leader may remove shipped images, and returns whether the signal has recovered.
+    /// Only the leader knows which of them are needed, and who has other copies.
+    pub(super) async fn await_removals(&self, signal: Signal) -> bool {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        while Instant::now() < deadline && self.has_idle_shipped_image().await {
+            sleep(PERIOD).await;
+            if self.breach(signal).await.is_none() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether the depot has an image that no active Pod names. One that cannot be listed gives up nothing.
+    async fn has_idle_shipped_image(&self) -> bool {
+        let Ok(held) = self.runtime.shared.images.depot().list().await else { return false };
+        let pods = self.active_pods();
+        let named: BTreeSet<&str> = pods.iter().flat_map(|pod| pod.images()).collect();
+        held.iter().any(|image| !named.contains(image.name.to_string().as_str()))
     }
 
     pub(super) async fn collect_images(&self) {
