@@ -115,7 +115,7 @@ pub enum Error {
     BackupSettings(#[source] barque_config::Problem),
     #[error(
         "the old master {name} still runs at {address}, and a restore would make a second cluster: \
-         stop it, or keep its data with `barque recover`"
+         stop it, or keep its data with `barque recover --config FILE`"
     )]
     OldMasterRuns { name: String, address: String },
     #[error("this machine cannot hold the API's virtual IP {address}: pass --vip ADDRESS or --no-vip")]

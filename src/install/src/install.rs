@@ -195,7 +195,8 @@ fn restore_roles(request: &Request, backup: &Restore, installed: &Installed) -> 
     }
     if roles.node && installed.node.is_some() && !is_written {
         return Err(Error::RestoreRole(
-            "this machine is a node: restore with --role master, and then run `barque install --server` with its address",
+            "this machine is a node: restore with --role master, and then run \
+             `barque install --server URL` with its address",
         ));
     }
     Ok(roles)

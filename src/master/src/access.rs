@@ -266,7 +266,8 @@ fn service_accounts(config: &ServiceAccountsConfig, authority: &Path) -> Result<
         Some(path) => Some(SigningKey::from_pem(&files::read_text(&path)?).map_err(wrong(&path))?),
         None => {
             warn!(
-                "no signing key for service account tokens: set auth.serviceAccounts.signingKey, or run barque certs"
+                "no signing key for service account tokens: set auth.serviceAccounts.signingKey, or run \
+                 `barque certs init --dir DIR`"
             );
             None
         }

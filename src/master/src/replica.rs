@@ -26,8 +26,9 @@ pub async fn open(options: barque_raft::Options) -> Result<RaftStore, OpenError>
     if recovery::is_quarantined(&options.data_dir) {
         error!(
             data_dir = %options.data_dir.display(),
-            "this master has diverged: if its data is the right copy, stop all masters and run `barque recover` here; \
-             otherwise, also after `barque recover` or `barque restore` on another master, stop this one, \
+            "this master has diverged: if its data is the right copy, stop all masters and run \
+             `barque recover --config FILE` here; \
+             otherwise, also after a recovery or `barque restore` on another master, stop this one, \
              move its data directory away and start it again: it is rebuilt from its peers"
         );
         return Err(damage);

@@ -57,7 +57,7 @@ pub enum PkiError {
         path: PathBuf,
     },
     /// There is none where it should be.
-    #[error("there is no CA in {}; create one with `barque certs init`", path.display())]
+    #[error("there is no CA in {dir}; create one with `barque certs init --dir {dir}`", dir = path.display())]
     NoAuthority {
         /// The directory.
         path: PathBuf,

@@ -165,6 +165,7 @@ impl Preview {
         self.add_for("revocations", false, "made after the backup, and kept", kept);
         self.add_for("revocations", true, "these deleted nodes come back, and their certificates work again", lifted);
         let readmitted = &names(backup, REVOKED_NODES.resource) - &names(&seen.records, REVOKED_NODES.resource);
-        self.add_for("revocations", false, "these nodes are revoked again, until `barque cluster readmit`", readmitted);
+        let effect = "these nodes are revoked again, until `barque cluster readmit NODE --certificate FILE`";
+        self.add_for("revocations", false, effect, readmitted);
     }
 }

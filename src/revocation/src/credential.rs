@@ -28,7 +28,10 @@ pub enum Revoked {
     #[error("the certificate of {0:?} is revoked")]
     Key(String),
     /// Its node is revoked or deleted.
-    #[error("node {0:?} was revoked or deleted; run `barque join-node` again, or `barque cluster readmit`")]
+    #[error(
+        "node {0:?} was revoked or deleted; run `barque join-node` again, or \
+         `barque cluster readmit {0} --certificate FILE`"
+    )]
     Node(String),
     /// Its member is removed.
     #[error("master {0} was removed from the cluster")]

@@ -411,3 +411,8 @@ pub fn check_jobs(snapshot: &Snapshot, name: &str) -> Result<(), Unavailable> {
     check_node(snapshot, name)?;
     if has_jobs(snapshot, name) { Ok(()) } else { Err(Unavailable::TooOld(name.to_owned())) }
 }
+
+/// A subcommand of `barque volume` for the claim.
+pub fn command(claim: &Claim, verb: &str, flags: &str) -> String {
+    format!("`barque volume {verb} {} -n {}{flags}`", claim.name(), claim.namespace())
+}

@@ -7,7 +7,7 @@ use barque_api::volume_restore::{Cause, Phase, Restore};
 use barque_config::VolumeBackupsConfig;
 use barque_store::Snapshot;
 
-use crate::claims::{self, Claim};
+use crate::claims::{self, Claim, command};
 use crate::lineage::Entry;
 use crate::placement::WAIT_MINUTES;
 use crate::record::message;
@@ -71,11 +71,6 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
     };
     let why = restore.error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
     (format!("its restore {state}{why}"), remedy)
-}
-
-/// A subcommand of `barque volume` for the claim.
-fn command(claim: &Claim, verb: &str, flags: &str) -> String {
-    format!("`barque volume {verb} {} -n {}{flags}`", claim.name(), claim.namespace())
 }
 
 fn of_dump(snapshot: &Snapshot, claim: &Claim) -> Option<(String, String)> {

@@ -7,7 +7,7 @@ use barque_api::node_volumes;
 use barque_store::Snapshot;
 use barque_teams::limits::OLD_BACKUPS;
 
-use crate::claims::{Claim, has_jobs};
+use crate::claims::{Claim, command, has_jobs};
 use crate::record::{MAX_BACKUPS, Task};
 use crate::{loads, restores, verification};
 
@@ -58,19 +58,25 @@ fn is_valid(claim: &Claim, task: &Task) -> bool {
 fn check_room(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Result<(), String> {
     if claim.corruption().filter(|corruption| !corruption.is_accepted).count() >= MAX_CORRUPT {
         return Err(format!(
-            "it has {MAX_CORRUPT} corrupt repositories; repair the bucket, and run `barque volume accept`"
+            "it has {MAX_CORRUPT} corrupt repositories; repair the bucket, and run {}",
+            command(claim, "accept", "")
         ));
     }
     if claim.newest().is_some() {
         return Ok(());
     }
     let old: usize = claims.iter().filter(|it| it.namespace() == claim.namespace()).map(Claim::old_backups).sum();
-    let forget = "an administrator can delete them with `barque volume forget`";
+    let forget = "an administrator can delete them with";
     if claim.old_backups() >= MAX_BACKUPS {
-        Err(format!("earlier claims of its name have left {MAX_BACKUPS} backups; {forget}"))
+        Err(format!(
+            "earlier claims of its name have left {MAX_BACKUPS} backups; {forget} {}",
+            command(claim, "forget", "")
+        ))
     } else if old >= OLD_BACKUPS.of(snapshot, claim.namespace()).max(1) {
         Err(format!(
-            "deleted claims have left {old} backups; {forget}, or raise the namespace's {}",
+            "deleted claims have left {old} backups; {forget} `barque volume forget CLAIM -n {}`, \
+             or raise the namespace's {}",
+            claim.namespace(),
             OLD_BACKUPS.annotation
         ))
     } else {

@@ -52,6 +52,7 @@ async fn settings_live_in_the_cluster() {
     masters_that_join_inherit(&site).await;
     a_change_survives_a_power_cut_and_is_undone(&site).await;
     a_file_wins_until_it_is_imported(&site).await;
+    a_refused_import_names_one_that_works(&site).await;
     a_master_with_another_service_range_does_not_serve(&site).await;
     access_is_granted_and_revoked_on_any_master(&site).await;
 }
@@ -139,6 +140,18 @@ async fn a_file_wins_until_it_is_imported(site: &Site) {
     site.until("h1", &format!("{KUBECTL} get --raw /metrics | grep -F '{series}'")).await;
     site.until("h3", &format!("{CONFIG} import")).await;
     await_refusal_of_privileged_pods(site, "h3").await;
+    await_agreement(site).await;
+}
+
+async fn a_refused_import_names_one_that_works(site: &Site) {
+    site.step("a file and the cluster differ");
+    site.sh("h3", "echo 'admission: {podSecurity: {enforce: restricted}}' >>/etc/barque/server.yaml").await.ok();
+    let refusal = site.sh("h3", &format!("{CONFIG} import {}", server("h1"))).await.fails();
+    let remedy = refusal.split('`').nth(1).unwrap_or_else(|| panic!("no command in: {refusal}"));
+    assert!(remedy.ends_with(&server("h1")), "{refusal}");
+    site.until("h3", remedy).await;
+    site.sh("h3", "! grep restricted /etc/barque/server.yaml").await.ok();
+    assert_has(&site.sh("h3", &format!("{CONFIG} get")).await.ok(), "enforce: baseline");
     await_agreement(site).await;
 }
 

@@ -260,7 +260,8 @@ impl ClusterPaths {
                 .is_none_or(|own| inspect::is_signed_by_first(own, &current.next, self.world.now())),
         };
         let text = format!(
-            "{OLD_KUBECONFIG}: make a new one first (barque certs kubeconfig, on a master), and replace those of other users"
+            "{OLD_KUBECONFIG}: make a new one first (`barque certs kubeconfig --dir DIR --server URL`, on a master), \
+             and replace those of other users"
         );
         if fits { Ok(()) } else { Err(refused(text).with_cause(OLD_KUBECONFIG_CAUSE, OLD_KUBECONFIG)) }
     }

@@ -111,7 +111,8 @@ impl ClusterPaths {
         }
         self.remove_member(member.id, false).await.map_err(|error| match error {
             MembershipError::Unsafe(why) => refused(format!(
-                "nothing was revoked: {why}; `barque cluster remove --force` overrides this, and also revokes"
+                "nothing was revoked: {why}; `barque cluster remove {} --force` overrides this, and also revokes",
+                member.name
             )),
             other => membership_error(&other),
         })?;

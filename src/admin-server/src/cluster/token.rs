@@ -101,7 +101,8 @@ impl Row {
         let text = match (self.replaces.as_ref().map(|old| old.name.as_str()), asked) {
             (Some(old), None) => format!("this token replaces {old}: pass --replace {old}"),
             (old, Some(asked)) if old != Some(asked) => {
-                format!("this token cannot replace {asked:?}: create one with `barque cluster token create --replace`")
+                let command = format!("`barque cluster token create --replace {asked}`");
+                format!("this token cannot replace {asked:?}: create one with {command}")
             }
             _ => return Ok(()),
         };

@@ -13,6 +13,7 @@ use clap::Args;
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init_network::NetworkArgs;
 use crate::cmd::reach_flags::ExternalFlag;
+use crate::cmd::remedy::quoted;
 use crate::cmd::restore_flags::RestoreFlags;
 
 /// Options of `barque init`.
@@ -91,8 +92,8 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
         master::init(&identity, &place, networks, args.server.clone(), Detail::Full).await?;
         outln!("Cluster initialized. Start its first master:");
     }
-    outln!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
-    outln!("Then, with KUBECONFIG={}:", place.dir.join("kubeconfig").display());
+    outln!("  barque server --config {}", quoted(&place.dir.join(MASTER_CONFIG).to_string_lossy()));
+    outln!("Then, with KUBECONFIG={}:", quoted(&place.dir.join("kubeconfig").to_string_lossy()));
     outln!("  barque cluster status");
     outln!("  barque cluster recovery-key        # prints the key that restores backups: keep it off this machine");
     outln!("  barque cluster token create        # prints the command with which another machine joins");

@@ -11,6 +11,7 @@ use clap::Args;
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init::PlaceArgs;
 use crate::cmd::reach_flags::ExternalFlag;
+use crate::cmd::remedy::quoted;
 
 /// Options of `barque join`.
 #[derive(Debug, Args)]
@@ -58,6 +59,6 @@ pub async fn run(args: JoinArgs) -> Result<(), Error> {
         errln!("Wrote an administrator's kubeconfig to {}", place.dir.join("kubeconfig").display());
     }
     outln!("{} joins as {} with the id {}. Start it:", config.name, config.role(), config.id);
-    outln!("  barque server --config {}", place.dir.join(MASTER_CONFIG).display());
+    outln!("  barque server --config {}", quoted(&place.dir.join(MASTER_CONFIG).to_string_lossy()));
     Ok(())
 }

@@ -13,6 +13,7 @@ use clap::Args;
 
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::reach_flags::ReachFlags;
+use crate::cmd::remedy::quoted;
 
 /// Options of `barque join-node`.
 #[derive(Debug, Args)]
@@ -77,6 +78,6 @@ pub async fn run(args: JoinNodeArgs) -> Result<(), Error> {
     let joined = node::join(&spec, &invitation, Detail::Full).await?;
     joined.print_notes();
     outln!("{} joins as a node. Start it:", spec.identity.name);
-    outln!("  barque agent --config {}", joined.path.display());
+    outln!("  barque agent --config {}", quoted(&joined.path.to_string_lossy()));
     Ok(())
 }

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::cmd::cluster::data::{self, CommandError};
 use crate::cmd::output::Output;
+use crate::cmd::remedy::quoted;
 use crate::cmd::server::{self, ServerArgs};
 
 /// Entries that are printed at most.
@@ -123,8 +124,9 @@ pub enum CommandFailure {
     /// The others have probably moved too, and would be sought at their old addresses.
     #[error(
         "the backup has this master at {0}, and its configuration at another address: to restore onto new machines, \
-         use `barque install --restore` or `barque init --restore`. For a backup without a recovery key, list all \
-         masters with their new addresses under `members`; if only this master has moved, use --force"
+         use `barque install --restore SOURCE` or `barque init --restore SOURCE --address HOST`. For a backup \
+         without a recovery key, list all masters with their new addresses under `members`; if only this master \
+         has moved, use --force"
     )]
     Moved(String),
 }
@@ -293,9 +295,11 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
     }
     let _held = PidFile::take(&config.data_dir)?;
     let options = replica::replica_options(&config)?;
+    // Its other options, such as --member, are this machine's own.
+    let file = quoted(&args.server.config.to_string_lossy());
     if args.dry_run {
         let found = recovery::inspect(&options)?;
-        args.output.print(&describe(&found), told(&found, &config.name).trim_end());
+        args.output.print(&describe(&found), told(&found, &config.name, &file).trim_end());
         return Ok(());
     }
     let (found, hint) = recovery::inspect_state(&options).map(|(found, state)| (found, adoption_hint(&state)))?;
@@ -314,12 +318,13 @@ pub async fn recover(args: RecoverArgs) -> Result<(), CommandFailure> {
         outln!("{document:#}");
         return Ok(());
     }
-    outln!("{}", told(&recovered.before, &config.name));
+    outln!("{}", told(&recovered.before, &config.name, &file));
     outln!("{} is now the only voter of epoch {}, at revision {}", config.name, recovered.epoch, recovered.revision);
     if !recovered.rejoining.is_empty() {
         outln!("start it; {} vote again once they are started and have caught up", recovered.rejoining.join(", "));
         let since = recovered.before.committed_revision;
-        outln!("then, to list the writes that only they had, run there: barque recover --lost-after {since}");
+        let command = format!("barque recover --lost-after {since} --config {file}");
+        outln!("then, to list the writes that only they had, run there: {command}");
     }
     if let Some(path) = recovered.set_aside {
         outln!("the previous data was saved in {}", path.display());
@@ -351,7 +356,7 @@ fn listed(later: &Later, name: &str) -> String {
     text
 }
 
-fn told(found: &Inspection, name: &str) -> String {
+fn told(found: &Inspection, name: &str, file: &str) -> String {
     use std::fmt::Write as _;
     let mut text = String::new();
     let mut line = |content: String| {
@@ -386,7 +391,10 @@ fn told(found: &Inspection, name: &str) -> String {
         found.committed_revision
     ));
     line(format!("such writes exist only if another master's log goes beyond index {index} of term {term}:"));
-    line("run `barque recover --dry-run` on each master; recover the one with the highest term, then index".to_owned());
+    line(format!(
+        "run `barque recover --dry-run --config {file}` on each master; \
+         recover the one with the highest term, then index"
+    ));
     text
 }
 
@@ -459,7 +467,7 @@ mod tests {
             unconfirmed: (10..=310).map(entry).collect(),
             unconfirmed_count: 301,
         };
-        let text = told(&found, "m1");
+        let text = told(&found, "m1", "server.yaml");
         for expected in [
             "m1 (master 1) of cluster c, epoch 0\n",
             "members:            m1, m2 (no vote)\n",

@@ -31,7 +31,8 @@ pub fn remember(definition: Command, matches: ArgMatches) {
 
 /// Adds the typed connection options, if any, to the commands in a text. Not for JSON, logs or users' data.
 pub fn addressed(text: impl Display) -> String {
-    with_options(&text.to_string(), TYPED.get().map_or("", |typed| typed.connection.as_str()))
+    let Some(typed) = TYPED.get() else { return text.to_string() };
+    with_options(&with_scope(&typed.definition, &typed.matches, &text.to_string()), &typed.connection)
 }
 
 /// Adds options, such as ` --context a`, to the commands in a text that connect to a cluster and name none.
@@ -50,6 +51,13 @@ pub fn repeated(wanted: &Command, except: &[&str]) -> String {
 /// One word for a shell.
 pub fn quoted(word: &str) -> String {
     shlex::try_quote(word).expect("an argument has no NUL").into_owned()
+}
+
+/// Errors name this listing without knowing the namespace of the command, so it gets the typed `-n` or `-A`.
+fn with_scope(definition: &Command, matches: &ArgMatches, text: &str) -> String {
+    let listing = definition.find_subcommand("volume").and_then(|volume| volume.find_subcommand("backups"));
+    let scope = listing.map(|listing| typed_options(matches, listing, &[])).unwrap_or_default();
+    text.replace("`barque volume backups`", &format!("`barque volume backups{scope}`"))
 }
 
 fn typed_options(mut matches: &ArgMatches, wanted: &Command, except: &[&str]) -> String {
@@ -130,8 +138,12 @@ fn place_of_options(definition: &Command, before: &str, rest: &str) -> Option<us
     if line.split([' ', '=']).any(|word| CONNECTION_FLAGS.contains(&word)) {
         return None;
     }
-    // A command without backticks has no visible end.
-    Some(if is_quoted { line.find(" -- ").unwrap_or(line.len()) } else { rest.len() - arguments.len() })
+    // Within a sentence, a command without backticks has no visible end.
+    Some(if is_quoted || before.is_empty() {
+        line.find(" -- ").unwrap_or(line.len())
+    } else {
+        rest.len() - arguments.len()
+    })
 }
 
 /// What follows the subcommands with which a text starts, if they connect to a cluster.
@@ -165,7 +177,7 @@ mod tests {
         for marked in [
             "see `barque history shop -n a@`, or `barque ps shop@`",
             "again: barque apply@ --env-file p in the project é, barque image ship@ web:1",
-            "barque cluster rotate-ca@\nbarque cluster status@.",
+            "barque cluster rotate-ca --all@\nbarque cluster status@.",
             "run `barque exec web@ -- ls -l`",
             "see `kubectl describe node n1@`, or run: kubectl@ delete node n1",
             "run `sudo barque cluster config import`, `barque doctor` or `barque reset`",
@@ -190,6 +202,14 @@ mod tests {
         ] {
             assert_eq!(connection(&definition, &matches(line)), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn the_listing_of_backups_keeps_the_namespace() {
+        let text = "see `barque volume backups`";
+        let scoped = |line: &str| with_scope(&Cli::definition(), &matches(line), text);
+        assert_eq!(scoped("barque volume restore db -n shop -o json"), "see `barque volume backups -n shop`");
+        assert_eq!(scoped("barque volume restore db"), text);
     }
 
     #[test]

@@ -166,7 +166,9 @@ pub async fn write_master(
     if !absent.is_empty() {
         outln!("Absent nodes: {}. Their Deployments' Pods are replaced now.", listed(&absent));
         outln!("  For the other Pods, join a machine under the old name, or run: kubectl delete node NAME");
-        outln!("  With --delete-absent-nodes, this command does that as its last step.");
+        if plan.can_delete_nodes {
+            outln!("  With --delete-absent-nodes, this command does that as its last step.");
+        }
         if config.backups().volumes.enabled {
             outln!(
                 "  Their claims get their newest backups then, before their Pods start: see `barque volume backups -A`."

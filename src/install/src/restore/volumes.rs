@@ -34,6 +34,8 @@ pub struct PlanOptions {
     pub nodes: Option<usize>,
     /// It is to run beside its original.
     pub is_copy: bool,
+    /// The command starts the master, and so has a flag to delete the Nodes of absent machines.
+    pub can_delete_nodes: bool,
 }
 
 /// A claim's current backup, which was read to its end.

@@ -122,7 +122,7 @@ impl Core {
             let peers: Vec<String> = peers.iter().map(ToString::to_string).collect();
             format!(
                 "the cluster was bootstrapped twice: peers ({}) have another bootstrap id; stop all masters, \
-                 and run `barque recover` on one that has the right data",
+                 and run `barque recover --config FILE` on one that has the right data",
                 peers.join(", ")
             )
         })

@@ -15,7 +15,7 @@ use crate::store::status::majority;
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-const RECOVER: &str = "stop the master with the newest data and run `barque recover` there";
+const RECOVER: &str = "stop the master with the newest data and run `barque recover --config FILE` there";
 
 impl Core {
     /// Why the state here must not be shown to clients.

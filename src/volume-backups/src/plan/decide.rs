@@ -8,7 +8,7 @@ use barque_store::{Draft, Key, Op, Snapshot};
 use serde_json::json;
 
 use super::{Action, PlanRequest, Planned, RestorePlan, copy};
-use crate::claims::{Claim, VOLUMES};
+use crate::claims::{Claim, VOLUMES, command};
 use crate::lineage::Entry;
 use crate::placement::ZONE;
 use crate::state::Placement;
@@ -126,7 +126,7 @@ fn warnings(found: &Surveyed, action: Action) -> Vec<String> {
     if action == Action::Wait {
         let what =
             if claim.is_anchor() { "it stands for a bind mount, which is in no backup" } else { "it has no backup" };
-        let accept = format!("`barque volume accept {} -n {}`", claim.name(), claim.namespace());
+        let accept = command(claim, "accept", "");
         all.push(format!("{what}, so its Pods wait until {accept} lets them start without that data"));
     }
     if let Some(entry) = &found.entry {
@@ -134,7 +134,8 @@ fn warnings(found: &Surveyed, action: Action) -> Vec<String> {
             lineage.corruption_of(entry).map(|corruption| format!("its repository is corrupt: {}", corruption.why)),
         );
         if lineage.own().next().is_some_and(|newest| newest.id() != entry.id()) && found.missing.is_none() {
-            all.push(format!("later backups than {} are passed over; `barque volume backups` says why", entry.id()));
+            let backups = command(claim, "backups", "");
+            all.push(format!("later backups than {} are passed over; {backups} says why", entry.id()));
         }
     }
     all

@@ -148,7 +148,8 @@ impl VolumeBackups {
                 return Err(refused("the claim is being moved or restored, or its backups are being deleted"));
             }
             if loads::is_pending(&scope.snapshot, claim) {
-                return Err(refused("its restored dump is not loaded yet; see `barque volume backups`"));
+                let backups = claims::command(claim, "backups", "");
+                return Err(refused(format!("its restored dump is not loaded yet; see {backups}")));
             }
             claim.record.requested += 1;
             Ok(())
@@ -342,9 +343,10 @@ impl VolumeBackups {
                 return Ok(before);
             }
             None if loads::is_pending(&scope.snapshot, claim) => {
-                return Err(refused(
-                    "its dump is being loaded; to go on with whatever data it has, see `barque volume accept`",
-                ));
+                let accept = claims::command(claim, "accept", "");
+                return Err(refused(format!(
+                    "its dump is being loaded; to go on with whatever data it has, see {accept}"
+                )));
             }
             None => {}
         }
@@ -375,8 +377,8 @@ fn first_phase(scope: &Scope, claim: &Claim, volume: &Object, abandon: bool) -> 
         Some(Phase::Copying | Phase::Switching) => return Err(refused("another restore of the claim is in progress")),
         _ => {}
     }
-    claim
-        .node(&scope.snapshot)
-        .map_err(|why| refused(format!("{why}; for a machine that is lost, see `barque volume abandon`")))?;
+    claim.node(&scope.snapshot).map_err(|why| {
+        refused(format!("{why}; for a machine that is lost, see `barque volume abandon --node NODE`"))
+    })?;
     restores::against_stopping(&scope.snapshot, claim).map_or(Ok(Phase::Copying), |why| Err(refused(why)))
 }

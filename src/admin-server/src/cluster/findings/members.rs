@@ -116,7 +116,7 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
                 format!(
                     "{name} supports feature level {reads} and others {newest}: the cluster stays at {level} until all are upgraded"
                 ),
-                "finish the upgrade with `barque cluster upgrade`",
+                "finish the upgrade with `barque cluster upgrade --binary FILE --sha256 HEX`",
             );
         }
         if member.reachable && !member.voter && member.role != "learner" {
@@ -163,6 +163,10 @@ pub fn of_former(Member { name, address, .. }: Member) -> Finding {
 pub fn of_versions(status: &ClusterStatus) -> Option<Finding> {
     let versions: BTreeSet<&str> = status.members.iter().filter(|it| it.reachable).map(|it| &*it.version).collect();
     let problem = format!("the masters run {}", versions.iter().copied().collect::<Vec<_>>().join(" and "));
-    let finding = Finding::new(Area::Masters, problem, "finish the upgrade with `barque cluster upgrade`");
+    let finding = Finding::new(
+        Area::Masters,
+        problem,
+        "finish the upgrade with `barque cluster upgrade --binary FILE --sha256 HEX`",
+    );
     (versions.len() > 1).then(|| finding.coded("VersionsDiffer", Info))
 }

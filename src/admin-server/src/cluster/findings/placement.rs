@@ -55,7 +55,7 @@ pub fn of_stranded_pods(snapshot: &Snapshot, now: Timestamp) -> Option<Finding> 
         Finding::new(
             Area::Nodes,
             problem,
-            "see `kubectl describe pod`, and docs/reference/scheduling.md#pods-that-cannot-start",
+            "see `kubectl describe pod POD -n NAMESPACE`, and docs/reference/scheduling.md#pods-that-cannot-start",
         )
         .coded(STRANDED, Severity::Warning)
         .shared_by(nodes)

@@ -172,7 +172,11 @@ fn versions(status: &ClusterStatus) -> Finding {
     versions.dedup();
     let message = format!("the masters run {}", versions.join(" and "));
     if versions.len() > 1 {
-        return Finding::fail("versions", message, "finish the upgrade: `barque cluster upgrade`");
+        return Finding::fail(
+            "versions",
+            message,
+            "finish the upgrade: `barque cluster upgrade --binary FILE --sha256 HEX`",
+        );
     }
     Finding::ok("versions", message)
 }

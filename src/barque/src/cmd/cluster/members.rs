@@ -29,6 +29,7 @@ use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
 use super::{checklist, old_masters, operations, rotate};
 use crate::cmd::cluster::network;
 use crate::cmd::output::{Output, bytes, table};
+use crate::cmd::remedy::addressed;
 
 /// Workloads of one fate that are shown by name.
 const MAX_SHOWN: usize = 50;
@@ -205,7 +206,7 @@ async fn show_status(remote: &Remote, output: Output, check: bool, applications:
     text.extend(storage.map(storage_text));
     text.extend(network.map(|network| network::text(&network, wireguard)));
     text.extend(health.as_ref().map(summary_text));
-    output.print(&json, text.trim_end());
+    output.print(&json, addressed(text.trim_end()));
     match (check, cluster.problems.is_empty(), health) {
         (true, false, _) => Err("the cluster needs attention".into()),
         (true, true, None) => Err("the cluster could not be checked completely".into()),
@@ -296,7 +297,7 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
         survival.report.warnings.extend(single);
         *warnings = json!(survival.report.warnings);
     }
-    output.print(&json, format!("{above}{}{below}", survival_text(&survival.report)).trim_end());
+    output.print(&json, addressed(format!("{above}{}{below}", survival_text(&survival.report)).trim_end()));
     remote.learn().await;
     failures.map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }
@@ -558,6 +559,7 @@ mod tests {
             let [install, join] = join_commands("URL", "T", &serde_json::from_value(created).unwrap());
             assert_eq!(install, format!("sudo barque install --server URL T{role_flag}{flags}"));
             assert_eq!(join, format!("barque {command} T --server URL --name NAME --address HOST{flags}"));
+            crate::cli::Cli::read(shlex::split(&join).unwrap()).unwrap();
         }
     }
 

@@ -11,6 +11,7 @@ use barque_revocation::Credential;
 use clap::Subcommand;
 
 use crate::cmd::output::Output;
+use crate::cmd::remedy::addressed;
 
 /// Commands about revocation.
 #[derive(Debug, Subcommand)]
@@ -92,7 +93,7 @@ pub async fn run(args: RemoteArgs, action: RevocationAction, output: Output) -> 
             remote.call(ReadmitNode { body: Readmit { node, certificate } }).await?
         }
     };
-    output.print(&outcome.json, &outcome.body.message);
+    output.print(&outcome.json, addressed(&outcome.body.message));
     remote.learn().await;
     Ok(())
 }

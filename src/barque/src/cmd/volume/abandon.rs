@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::{backups, object_name, restore};
 use crate::cmd::claim_backups;
 use crate::cmd::output::{Output, table};
+use crate::cmd::remedy::addressed;
 
 #[derive(Debug, Args)]
 pub struct AbandonArgs {
@@ -198,6 +199,6 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
             "Abandoned the volumes on node {node}. Their backups are restored before the next Pods start; see `barque volume backups -A`."
         );
     }
-    output.print(&result, text);
+    output.print(&result, addressed(text));
     Ok(())
 }

@@ -13,6 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::object_name;
 use crate::cmd::claim_backups::{fetch, lines, take_all};
 use crate::cmd::output::{Output, bytes, table};
+use crate::cmd::remedy::addressed;
 
 /// A claim.
 #[derive(Debug, Args)]
@@ -129,7 +130,10 @@ fn verified(item: &ClaimBackups, backup: Option<&VolumeBackup>, now: i64) -> Str
 
 pub async fn list(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<(), VolumeError> {
     let list = args.list(remote).await?;
-    output.print(&json!(list), text(&list, args.claim.is_some(), World::system().now().as_second()).trim_end());
+    output.print(
+        &json!(list),
+        addressed(text(&list, args.claim.is_some(), World::system().now().as_second()).trim_end()),
+    );
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::{api, rollout};
 use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
+use crate::cmd::remedy::addressed;
 
 const MASTER_FILE: &str = "/etc/barque/server.yaml";
 
@@ -35,7 +36,7 @@ pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> 
     let items = missing(defaults, &flags);
     let wholes: BTreeMap<_, _> =
         items.iter().map(|it| (it.generation.to_string(), as_a_whole(it.generation))).collect();
-    output.print(&json!({"defaults": defaults, "items": items, "asAWhole": wholes}), describe(&items));
+    output.print(&json!({"defaults": defaults, "items": items, "asAWhole": wholes}), addressed(describe(&items)));
     rollout::warn_of_masters(&overview.masters, overview.versions.last().map_or(0, |latest| latest.version));
     Ok(())
 }

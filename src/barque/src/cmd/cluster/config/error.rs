@@ -7,6 +7,8 @@ use barque_admin::remote::RemoteError;
 use barque_config::{ConfigError, Problem};
 use barque_process::files::FileError;
 
+use crate::cmd::remedy::quoted;
+
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     #[error(transparent)]
@@ -39,8 +41,13 @@ pub enum SettingsError {
         #[source]
         source: Box<Self>,
     },
-    #[error("the cluster has other values for {0}: change them with `barque cluster config set`, or in the file")]
-    ImportConflict(String),
+    #[error(
+        "the cluster has other values for {options}: to keep them, run \
+         `barque cluster config import {} --keep-cluster-values`; to take the file's, first run \
+         `barque cluster config set OPTION=VALUE`",
+        quoted(&file.to_string_lossy())
+    )]
+    ImportConflict { options: String, file: PathBuf },
     #[error("this file belongs to another cluster than the kubeconfig")]
     OtherCluster,
     #[error("an import must wait before it changes the file: leave out --no-wait")]
@@ -49,7 +56,8 @@ pub enum SettingsError {
     Failed { name: String, error: String },
     #[error(
         "the cluster's value of {0} has no effect while every master's own file or flags set it: run \
-         `barque cluster config import` on each master, or remove the option there and restart it"
+         `sudo barque cluster config import --keep-cluster-values` on each master, or remove the option there \
+         and restart it"
     )]
     Shadowed(String),
     #[error("version {version} was replaced by {user}: {note}")]

@@ -15,7 +15,12 @@ use super::rollout::{self, Rollout};
 
 const HEADER: &str = "# This machine's options. `barque cluster config get` shows the cluster's.\n";
 
-pub async fn run(remote: &Remote, file: &Path, rollout: &Rollout) -> Result<(), SettingsError> {
+pub async fn run(
+    remote: &Remote,
+    file: &Path,
+    keep_cluster_values: bool,
+    rollout: &Rollout,
+) -> Result<(), SettingsError> {
     if rollout.change.no_wait {
         return Err(SettingsError::ImportMustWait);
     }
@@ -25,7 +30,11 @@ pub async fn run(remote: &Remote, file: &Path, rollout: &Rollout) -> Result<(), 
     let mut own = ClusterSettings::chosen_in(&document);
     own.read_files()?;
     let current = api::latest(remote).await?;
-    let settings = combine(&current.settings, &own)?;
+    let differing = conflicts(&current.settings, &own);
+    if !keep_cluster_values && !differing.is_empty() {
+        return Err(SettingsError::ImportConflict { options: differing.join(", "), file });
+    }
+    let settings = combine(&current.settings, &own);
     let mut base = current.version;
     if settings.without_secrets() != current.settings || rollout.change.dry_run {
         let accepted = rollout.submit(base, settings.clone(), "import").await?;
@@ -62,17 +71,19 @@ fn check_cluster(remote: &Remote, document: &Value) -> Result<(), SettingsError>
     }
 }
 
-/// The cluster's settings, whose secrets are hidden, plus a file's.
-fn combine(shared: &ClusterSettings, own: &ClusterSettings) -> Result<ClusterSettings, SettingsError> {
+/// The options for which the cluster, whose secrets are hidden, and a file have different values.
+fn conflicts(shared: &ClusterSettings, own: &ClusterSettings) -> Vec<String> {
     let hidden = own.without_secrets();
-    let mut conflicts = hidden.changes_since(shared);
-    conflicts.retain(|option| hidden.get(option).is_some() && shared.get(option).is_some());
-    if !conflicts.is_empty() {
-        return Err(SettingsError::ImportConflict(conflicts.join(", ")));
-    }
+    let mut options = hidden.changes_since(shared);
+    options.retain(|option| hidden.get(option).is_some() && shared.get(option).is_some());
+    options
+}
+
+/// The cluster's settings, plus the options that only a file has.
+fn combine(shared: &ClusterSettings, own: &ClusterSettings) -> ClusterSettings {
     let mut combined = shared.clone();
     combined.add_missing(own);
-    Ok(combined)
+    combined
 }
 
 #[cfg(test)]
@@ -85,9 +96,10 @@ mod tests {
     fn an_import_adds_options_and_never_replaces_one() {
         let settings = |yaml: &str| serde_yaml::from_str::<ClusterSettings>(yaml).unwrap();
         let shared = settings("auth: {tokenFile: {content: a}}").without_secrets();
-        let combined = combine(&shared, &settings("{auth: {tokenFile: {content: a}}, vip: 192.0.2.9}")).unwrap();
-        assert_eq!(json!(combined), json!({"auth": shared.get("auth"), "vip": "192.0.2.9"}));
-        let refused = combine(&shared, &settings("auth: {tokenFile: {content: b}}"));
-        assert!(matches!(refused, Err(SettingsError::ImportConflict(options)) if options == "auth.tokenFile"));
+        for (content, differing) in [("a", vec![]), ("b", vec!["auth.tokenFile"])] {
+            let own = settings(&format!("auth: {{tokenFile: {{content: {content}}}}}\nvip: 192.0.2.9"));
+            assert_eq!(conflicts(&shared, &own), differing);
+            assert_eq!(json!(combine(&shared, &own)), json!({"auth": shared.get("auth"), "vip": "192.0.2.9"}));
+        }
     }
 }

@@ -64,6 +64,9 @@ pub enum ConfigAction {
         /// The master's configuration file.
         #[arg(default_value = "/etc/barque/server.yaml")]
         file: PathBuf,
+        /// Where the file and the cluster differ, keep the cluster's value.
+        #[arg(long)]
+        keep_cluster_values: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -97,7 +100,9 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
             let (current, earlier) = undo_target(&versions, to)?;
             rollout(change).change(current, earlier.settings, &format!("undo to version {}", earlier.version)).await?;
         }
-        ConfigAction::Import { file, change } => import::run(&remote, &file, &rollout(change)).await?,
+        ConfigAction::Import { file, keep_cluster_values, change } => {
+            import::run(&remote, &file, keep_cluster_values, &rollout(change)).await?;
+        }
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ use super::api::{self, Version};
 use super::error::SettingsError;
 use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
+use crate::cmd::remedy::addressed;
 
 /// For one poll. A virtual IP that is gone leaves a connection hanging.
 const POLL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -138,7 +139,7 @@ impl Rollout {
         } else {
             "the masters apply it one at a time; see `barque cluster status`".to_owned()
         };
-        self.output.print(&json!(accepted), text);
+        self.output.print(&json!(accepted), addressed(text));
     }
 
     /// Waits until the masters that validated a version run with it, and confirms it if it needs that.
@@ -187,7 +188,7 @@ impl Rollout {
 
 pub fn warn(accepted: &Accepted) {
     for warning in &accepted.warnings {
-        errln!("warning: {warning}");
+        errln!("warning: {}", addressed(warning));
     }
 }
 

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::cmd::cluster::access::api::{self, AccessError};
 use crate::cmd::cluster::access::{grant, input};
 use crate::cmd::output::{Output, table};
+use crate::cmd::remedy::addressed;
 
 /// Keeps accounts apart from the ServiceAccounts and bindings of applications.
 const PREFIX: &str = "barque-account-";
@@ -137,7 +138,8 @@ async fn create(
     };
     let outcome = finish.await;
     if outcome.is_err() && delete(remote, namespace, &id).await.is_err() {
-        errln!("barque: warning: an account may remain: barque cluster team account revoke {name} -n {namespace}");
+        let command = addressed(format!("barque cluster team account revoke {name} -n {namespace}"));
+        errln!("barque: warning: an account may remain: {command}");
     }
     let (expires, file, server) = (outcome?, file.display().to_string(), remote.responder());
     output.print(

@@ -204,7 +204,7 @@ pub const CHANGES: &[Change] = &[
         when: lacks_generation_5,
         scope: Scope::Cluster,
         effect: "New teams get no load balancers or node ports. Existing teams keep theirs.",
-        remedy: "pass `--load-balancers 5 --node-ports 30` to `barque cluster team create`",
+        remedy: "run `barque cluster team create NAME --existing --load-balancers 5 --node-ports 30`",
     },
     Change {
         code: "WebhookGroups",

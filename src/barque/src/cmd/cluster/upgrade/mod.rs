@@ -17,6 +17,7 @@ use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
 use crate::cmd::output::{Output, table};
+use crate::cmd::remedy::addressed;
 
 /// Options of `barque cluster upgrade`.
 #[derive(Debug, Args)]
@@ -70,7 +71,7 @@ pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> R
     if !abort {
         let remote = Remote::open(&connection).map_err(UpgradeError::Remote)?;
         let report = preflight::run(&remote, Duration::from_secs(timeout.into())).await;
-        errln!("{}", report.text());
+        errln!("{}", addressed(report.text()));
         if binary.is_none() && !restart_only {
             if output == Output::Json {
                 outln!("{:#}", report.json());

@@ -146,7 +146,7 @@ impl Report {
             lines.push(format!("  Remedy: {}\n", change.remedy));
         }
         lines.extend(self.unchecked.iter().map(|what| format!("warning: could not check {what}")));
-        lines.push(format!("For a version after {TARGET}, run `cluster upgrade --dry-run` with its binary."));
+        lines.push(format!("For a version after {TARGET}, run `barque cluster upgrade --dry-run` with its binary."));
         lines.join("\n")
     }
 }

@@ -1,0 +1,124 @@
+//! Keeps out remedies that the command line rejects: parses every `barque` command in the strings of the sources.
+
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+
+use super::Cli;
+
+/// Commands that sentences only name. A remedy gets its arguments instead of an entry here.
+const NAMES: &[&str] = &[
+    "cluster",
+    "cluster config",
+    "cluster revoke",
+    "cluster team account",
+    "dev --hosts",
+    "dev load",
+    "exec",
+    "image ship",
+    "init",
+    "join",
+    "join-node",
+    "remove",
+    "restore",
+    "run",
+    "volume move",
+];
+
+/// The start of a template, and what it can become. Text that is no command becomes nothing.
+const TEMPLATES: &[(&str, &[&str])] = &[
+    ("cluster cancel {kind}", &["cluster cancel upgrade"]),
+    ("cluster team allow {", &["cluster team allow a nfs"]),
+    ("cluster team {verb}", &["cluster team create a --existing --load-balancers 1", "cluster team allow a nfs"]),
+    ("cluster team create {name} --existing {flags}", &["cluster team create a --existing --load-balancers 0"]),
+    ("cluster upgrade {subject}", &["cluster upgrade --binary a --sha256 HEX", "cluster upgrade --restart-only"]),
+    ("cluster {command}", &["cluster revoke member 1", "cluster revoke node a", "cluster rotate-ca"]),
+    ("install --server {server} {token}", &["install --server a TOKEN --role node --zone a --replace a"]),
+    ("volume move {claim} -n {namespace}", &["volume move a -n a --to a", "volume move a -n a --cancel"]),
+    ("volume {verb}", &["volume accept a -n a", "volume restore a -n a --yes", "volume forget a -n a --corrupt"]),
+    ("dev exited", &[]),
+    ("doctor failed", &[]),
+    ("doctor reads", &[]),
+    ("volume {repository}", &[]),
+];
+
+/// The files below a directory that hold the product's code.
+fn sources(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).unwrap().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.contains("tests") || name == "remedy.rs" {
+            continue;
+        }
+        if entry.path().is_dir() {
+            found.extend(sources(&entry.path()));
+        } else if name.ends_with(".rs") {
+            found.push(entry.path());
+        }
+    }
+    found
+}
+
+/// A file without its tests and comments, and with each string on one line.
+fn code(path: &Path) -> String {
+    let text = std::fs::read_to_string(path).unwrap();
+    let lines = text.split("#[cfg(test)]\nmod tests {").next().unwrap().lines().map(str::trim_start);
+    lines.filter(|line| !line.starts_with("//")).collect::<Vec<_>>().join("\n").replace("\\\n", "")
+}
+
+/// What follows each `barque` that starts a command.
+fn commands<'a>(definition: &clap::Command, code: &'a str) -> Vec<&'a str> {
+    let mut found = Vec::new();
+    for (at, program) in code.match_indices("barque ") {
+        let (before, rest) = (&code[..at], &code[at + program.len()..]);
+        if before.ends_with('`') || before.ends_with("`sudo ") {
+            found.extend(rest.split('`').next());
+        } else if ["\"", "\"  ", ": ", "sudo ", "see "].iter().any(|start| before.ends_with(start)) {
+            let ends = ["\"", ",", " #", " &&", "\\n", " in the project"];
+            let command = &rest[..ends.iter().filter_map(|end| rest.find(end)).min().unwrap_or(0)];
+            if command.split(' ').next().is_some_and(|word| definition.find_subcommand(word).is_some()) {
+                found.push(command);
+            }
+        }
+    }
+    found
+}
+
+/// Parses a command, with a number for each `{value}`.
+fn parse(command: &str) -> Result<(), ErrorKind> {
+    let parts: Vec<&str> = command.split(['{', '}']).step_by(2).collect();
+    let line = parts.join("1").replace("...", "").replace("HEX", &"0".repeat(64));
+    // A value that is rejected would hide a missing argument.
+    let line = ["NAME", "NODE", "CLAIM"].iter().fold(line, |line, placeholder| line.replace(placeholder, "a"));
+    let words = shlex::split(&format!("barque {line}")).unwrap();
+    let has_placeholder = command.contains(|c: char| c == '{' || c.is_ascii_uppercase());
+    let ends_in_flag = words.last().is_some_and(|word| word.starts_with('-'));
+    match Cli::read(words).map_err(|error| error.kind()) {
+        Err(ErrorKind::ValueValidation) if has_placeholder => Ok(()),
+        Err(ErrorKind::InvalidValue) if has_placeholder && !ends_in_flag => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+#[test]
+fn every_printed_command_parses() {
+    let (definition, mut count, mut rejected) = (Cli::definition(), 0, Vec::new());
+    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
+        let code = code(&path);
+        for found in commands(&definition, &code) {
+            // There it says what a generation changes.
+            if NAMES.contains(&found) || (found == "cluster upgrade" && path.ends_with("generations.rs")) {
+                continue;
+            }
+            let template = TEMPLATES.iter().find(|(start, _)| found.starts_with(start));
+            for command in template.map_or(vec![found], |(_, all)| all.to_vec()) {
+                count += 1;
+                if let Err(kind) = parse(command) {
+                    rejected.push(format!("{}: `barque {command}`: {kind:?}", path.display()));
+                }
+            }
+        }
+    }
+    assert!(rejected.is_empty(), "{}", rejected.join("\n"));
+    assert!(count > 200, "only {count} commands were found");
+}
