@@ -14,6 +14,7 @@ pub struct Options<'a> {
     pub(crate) retry_for: Option<Duration>,
     pub(crate) is_repeatable: bool,
     pub(crate) key: Option<&'a str>,
+    pub(crate) ticket: Option<&'a str>,
 }
 
 impl<'a> Options<'a> {
@@ -29,7 +30,7 @@ impl<'a> Options<'a> {
 
     /// One attempt, and no failover to another master.
     pub const fn once(timeout: Duration) -> Self {
-        Self { timeout, retry_for: None, is_repeatable: false, key: None }
+        Self { timeout, retry_for: None, is_repeatable: false, key: None, ticket: None }
     }
 
     /// Retries even a request that may have been executed, because the caller copes with a repetition.
@@ -40,6 +41,11 @@ impl<'a> Options<'a> {
     /// Sends this `Idempotency-Key`, instead of a random one or none.
     pub const fn with_key(self, key: &'a str) -> Self {
         Self { key: Some(key), ..self.repeatable() }
+    }
+
+    /// Sends the ticket that says when an apply began.
+    pub const fn with_ticket(self, ticket: Option<&'a str>) -> Self {
+        Self { ticket, ..self }
     }
 }
 

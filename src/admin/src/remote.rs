@@ -374,7 +374,10 @@ impl Remote {
             let index = (first + attempts) % servers.len();
             let attempt = async {
                 let url = format!("{}{target}", servers[index]);
-                let sent = self.client.send(method.clone(), &url, body.as_ref(), key, options.timeout).await;
+                let sent = self
+                    .client
+                    .send_with(method.clone(), &url, body.as_ref(), key, options.ticket, options.timeout)
+                    .await;
                 let response = sent.map_err(|source| self.lost(source))?;
                 self.responder.store(index, Ordering::Relaxed);
                 let code = response.status().as_u16();

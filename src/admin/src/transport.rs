@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use barque_kubeconfig::Selected;
 use barque_routes::Payload;
+use barque_routes::releases::TICKET_HEADER;
 use barque_tls::Verifier;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -245,6 +246,19 @@ impl Transport {
         idempotency_key: Option<&str>,
         timeout: Duration,
     ) -> Result<reqwest::Response, TransportError> {
+        self.send_with(method, url, body, idempotency_key, None, timeout).await
+    }
+
+    /// As [`Transport::send`], with the ticket of an apply.
+    pub async fn send_with(
+        &self,
+        method: Method,
+        url: &str,
+        body: Option<&Payload>,
+        idempotency_key: Option<&str>,
+        ticket: Option<&str>,
+        timeout: Duration,
+    ) -> Result<reqwest::Response, TransportError> {
         let deadline = Instant::now() + timeout;
         // Escapes what a user may have typed.
         let url = reqwest::Url::parse(url).map_err(|error| TransportError::Client(error.into()))?;
@@ -253,6 +267,9 @@ impl Transport {
             let mut request = Request::builder().method(method.clone()).uri(url.as_str()).header(ACCEPT, "*/*");
             if let Some(key) = idempotency_key {
                 request = request.header("idempotency-key", key).header("barque-version", env!("CARGO_PKG_VERSION"));
+            }
+            if let Some(ticket) = ticket {
+                request = request.header(TICKET_HEADER, ticket);
             }
             let request = match body {
                 Some((kind, bytes)) => request.header(CONTENT_TYPE, *kind).body(Body::from(bytes.clone()))?,

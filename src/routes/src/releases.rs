@@ -6,6 +6,11 @@ use serde_json::Value;
 
 use crate::Pairs;
 
+/// No release has this name. Its [`ListRevisions`] has a `ticket`, which says when an apply began.
+pub const TICKET_NAME: &str = "-";
+/// Carries that ticket in an [`Apply`]. Older masters would refuse a parameter, and it differs when a command is repeated.
+pub const TICKET_HEADER: &str = "barque-ticket";
+
 crate::routes! {
     /// Applies the objects of a `List`, all or none.
     Apply { options: Pairs } body: Value = POST "/apply" => 200 Applied, PerObject, WithKey;

@@ -97,6 +97,8 @@ tables! {
     WORKLOAD_ROLLBACKS: "workloadrollbacks.barque", Keep, Namespace, Value;
     /// The workloads whose controllers wait for an apply.
     APPLY_HOLDS: "applyholds.barque", Drop, Namespace, Value;
+    /// When the latest apply of each release began.
+    APPLY_ORDER: "applyorder.barque", Drop, Namespace, Value;
 
     /// The files of each shipped image, and the nodes that hold them.
     SHIPPED_IMAGES: "shippedimages.barque", Keep, Namespace, Value;

@@ -5,6 +5,7 @@
 
 use axum::body::Body;
 use barque_api::{Reason, StatusError};
+use barque_routes::releases::TICKET_NAME;
 use barque_store::Snapshot;
 use http::Response;
 use serde_json::{Value, json};
@@ -13,7 +14,7 @@ use super::options::switch;
 use crate::auth::User;
 use crate::http::Api;
 use crate::http::handle::Call;
-use crate::pipeline::releases::{self, Health, Member, Phase, Release, UNWATCHED, has_health, health};
+use crate::pipeline::releases::{self, Health, Member, Phase, Release, Ticket, UNWATCHED, has_health, health};
 use crate::pipeline::{Consistency, Pipeline};
 
 impl Api {
@@ -68,7 +69,11 @@ impl Api {
             let message = format!("release {namespace}/{name} has no revision {revision} that you may read");
             return Err(StatusError::new(Reason::NotFound, message));
         }
-        self.plain_document(call, &json!({"items": items}))
+        let mut list = json!({"items": items});
+        if name == Some(TICKET_NAME) {
+            list["ticket"] = json!(Ticket::new(&snapshot, self.pipeline.world().now().as_millisecond()).to_string());
+        }
+        self.plain_document(call, &list)
     }
 
     /// A revision without objects, such as the rollback of a first one, must not be public: the

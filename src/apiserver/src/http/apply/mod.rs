@@ -139,6 +139,9 @@ impl Api {
             if caller.may_predate_images {
                 intent.protect_images();
             }
+            if let Some(ticket) = call.headers.get(releases::TICKET_HEADER) {
+                intent.began_at(ticket.to_str().unwrap_or_default().parse()?);
+            }
             if prune {
                 self.pipeline.prune(&request, &mut items, intent).await?;
             }

@@ -20,7 +20,7 @@ use crate::pipeline::releases::health::{Health, JOBS, health, is_available};
 use crate::pipeline::releases::identity::{Asked, Identity, identify, label};
 use crate::pipeline::releases::protect::{Protected, against_removing, is_lasting};
 use crate::pipeline::releases::{
-    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, hooks, images, retention, revert,
+    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, Ticket, hooks, images, order, retention, revert,
 };
 use crate::pipeline::{Pipeline, RequestContext};
 
@@ -63,6 +63,8 @@ pub struct Intent {
     pub(super) hook_keys: HashSet<Key>,
     /// See [`Intent::protect_images`].
     pub(super) protects_images: bool,
+    /// See [`Intent::began_at`].
+    pub(super) ticket: Option<Ticket>,
 }
 
 /// What only a rollback records.
@@ -115,6 +117,11 @@ impl Intent {
     /// Says that the request is from a command that may know neither pins nor shipped images.
     pub fn protect_images(&mut self) {
         self.protects_images = true;
+    }
+
+    /// Says when the apply's command began. It then replaces no apply that began later.
+    pub fn began_at(&mut self, ticket: Ticket) {
+        self.ticket = Some(ticket);
     }
 
     /// Leaves an object alone without an item.
@@ -319,8 +326,27 @@ impl Pipeline {
             );
             return intent.unrecorded(StatusError::new(Reason::Forbidden, why));
         }
+        let turn = intent.ticket.map(|it| order::turn(&stage.base, &release.namespace_uid, &release.name, it));
+        let turn = turn.transpose()?;
+        // Equal applies may overlap, and so may unrelated ones whose default names clash.
+        if turn.as_ref().is_some_and(|turn| turn.put.is_none())
+            && !(contents.is_empty() && intent.hooks.runs.is_empty())
+            && head.as_ref().is_some_and(|head| shares_objects(head, &release))
+        {
+            let why = format!(
+                "this apply was overtaken: one of release {:?} that began later has already been applied; nothing was \
+                 changed. To replace that, repeat the command",
+                release.name
+            );
+            return Err(StatusError::new(Reason::Conflict, why));
+        }
         let end = release.created.saturating_add_unsigned(intent.policy.timeout_seconds + intent.policy.stable_seconds);
         let mut recorded = stage_revision(intent, head, release, &contents, stage)?;
+        if let Some(turn) = turn.filter(|_| recorded.release.is_some()) {
+            stage.preconditions.push(turn.unchanged);
+            // One part of a release does not overtake another.
+            stage.ops.extend(turn.put.filter(|_| !intent.is_partial));
+        }
         recorded.warnings.extend(lost_images);
         if intent.policy.rollback
             && self.isolates_namespaces()
@@ -416,7 +442,9 @@ fn stage_revision(
         if intent.is_partial {
             next = hooks::merged(previous.clone(), &next);
         }
-        let is_repeat = contents.is_empty() && intent.undoing.is_none() && head.objects == release.objects;
+        // The leader deletes replaced Jobs, which must not cost a revision.
+        let remaining = head.objects.iter().filter(|it| it.applied || stage.base.get(&it.key()).is_some());
+        let is_repeat = contents.is_empty() && intent.undoing.is_none() && remaining.eq(&release.objects);
         if is_repeat && hooks::is_repeat(&next, &previous) && (is_open(&head) || !intent.waits) {
             // There is no new revision to list them.
             warnings.extend(release.kept.iter().map(|kept| format!("not pruned: {kept}")));

@@ -9,16 +9,21 @@ pub mod health;
 pub(super) mod hooks;
 pub(super) mod identity;
 pub(super) mod images;
+mod leftovers;
 pub(super) mod needs;
+pub(super) mod order;
 pub(super) mod protect;
 mod record;
 pub(super) mod retention;
 pub(super) mod revert;
+pub(in crate::pipeline) mod settings;
 mod watcher;
 
 pub use health::{Health, WORKLOADS, has_health, health, previous_template, stuck_pods};
 pub use identity::Asked;
+pub use leftovers::replaced_jobs;
 pub use needs::references;
+pub use order::Ticket;
 pub use protect::has_finished;
 pub(crate) use record::all_heads;
 pub use record::{

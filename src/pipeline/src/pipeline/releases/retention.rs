@@ -7,6 +7,7 @@ use std::sync::Arc;
 use barque_store::{Key, Record, Snapshot};
 
 use super::hooks::HOOKS;
+use super::order::ORDER;
 use super::record::{CONTENTS, Phase, RELEASES, Release, identity, undecided, with_prefix};
 use crate::admission::NAMESPACES;
 
@@ -112,7 +113,11 @@ pub fn expired(snapshot: &Snapshot) -> Vec<Key> {
     let orphans = HOOKS.records(snapshot).filter(|record| {
         !namespaces.contains(identity(record).0) || snapshot.find(RELEASES, "", &record.key().object.name).is_none()
     });
-    expired.extend(orphans.map(|record| record.key().clone()));
+    let tickets = ORDER.records(snapshot).filter(|record| {
+        !namespaces.contains(identity(record).0)
+            || with_prefix(snapshot, &format!("{}.", record.key().object.name)).is_empty()
+    });
+    expired.extend(orphans.chain(tickets).map(|record| record.key().clone()));
     expired
 }
 
@@ -123,7 +128,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pipeline::releases::{Changed, Policy, read_head, read_heads, read_list};
+    use crate::pipeline::releases::{Changed, Policy, Ticket, read_head, read_heads, read_list};
 
     #[test]
     fn only_what_a_rollback_needs_can_fill_a_namespace() {
@@ -170,12 +175,17 @@ mod tests {
             }
         }
         assert_eq!((read_list(&snapshot, "shop", None).unwrap().len(), read_heads(&snapshot).len()), (24, 2));
+        let ticket = Ticket::new(&snapshot, 0);
+        for name in ["new.web", "new.we", "old.web"] {
+            snapshot.stage(&ORDER.put(name, &ticket));
+        }
 
         for key in expired(&snapshot) {
             snapshot.stage(&Op::Delete(key));
         }
 
         assert_eq!((snapshot.count(RELEASES), snapshot.count(CONTENTS)), (22, 22));
+        assert_eq!(ORDER.all(&snapshot), Ok(vec![("new.web", ticket)]));
         assert_eq!(read_list(&snapshot, "shop", Some("web")).unwrap()[0].revision, 3);
         assert_eq!(read_head(&snapshot, "shop", "web").unwrap().unwrap().revision, 12);
 
