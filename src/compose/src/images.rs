@@ -244,6 +244,11 @@ impl Images {
 impl Inspection {
     /// The label of its Pod.
     pub const LABEL: &'static str = compose::INSPECT;
+
+    /// A Pod with which any node gets and describes the image of a container.
+    pub fn pod_for(container: &Value) -> Value {
+        inspecting_pod(&json!({"containers": [container]}), None)
+    }
 }
 
 /// It passes the `restricted` Pod Security level, and has no label of the project, so no Service selects it.

@@ -1,10 +1,12 @@
 //! The cluster undoes a bad release by itself, also under another leader.
 
-use barque_tests::{Client, Cluster, Options, Suite, eventually};
+use barque_tests::kubectl::Output;
+use barque_tests::{Client, Cluster, Options, Suite, eventually, process, wait};
 use http::Method;
 use serde_json::{Value, json};
+use tokio::process::Command;
 
-use super::{config_map, object, request};
+use super::{config_map, find, object, request};
 
 /// `barque.dev/stable-for` and `stableFor` of a version that crashes. It is never reached.
 const LONG: u32 = 600;
@@ -15,6 +17,9 @@ async fn a_bad_release_is_undone() {
     cluster.await_nodes(2).await;
     let namespace = &cluster.namespace("releases").await;
     let mut suite = Suite::new();
+    suite.case("overtaken", overtaken(&cluster)).await;
+    suite.case("probes", probes(&cluster)).await;
+    suite.case("early configuration", early_configuration(&cluster)).await;
     suite.case("failover", failover(&cluster, namespace)).await;
     suite.case("verdicts", verdicts(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("serving", serving(&cluster.client_of(&cluster.leader().await), namespace)).await;
@@ -77,6 +82,106 @@ async fn patch(client: &Client, path: &str, patch: Value) {
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     })
     .await;
+}
+
+/// Runs `barque` in a namespace. An apply gets the objects as its file.
+async fn barque(cluster: &Cluster, namespace: &str, arguments: &str, objects: &[Value]) -> Output {
+    let mut command = Command::new(process::barque());
+    command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
+    command.args(arguments.split_whitespace()).args(["-n", namespace]);
+    if !objects.is_empty() {
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
+        std::fs::write(cluster.scratch().join("app.json"), list.to_string()).unwrap();
+        command.args(["-f", "app.json"]);
+    }
+    let output = process::run(command, b"", wait::DEADLINE).await.unwrap();
+    let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    Output { call: format!("barque {arguments}"), status: output.status, stdout, stderr }
+}
+
+/// Keeps out an apply that builds slowly, and then replaces a later one.
+async fn overtaken(cluster: &Cluster) {
+    let (client, namespace) = (&cluster.client_of(&cluster.leader().await), &cluster.namespace("order").await);
+    let ticket = async || {
+        let list = client.get(&format!("/barque/v1/releases/{namespace}/-")).await.unwrap().expect(200).json();
+        list["ticket"].as_str().unwrap().to_owned()
+    };
+    let apply = async |ticket: &str, name: &str, value: &str| {
+        let request = request(client, &format!("{namespace}&release=app"), &[config_map(name, value)]);
+        request.header("barque-ticket", ticket).send().await.unwrap()
+    };
+    let first = ticket().await;
+    let _ = apply(&first, "a", "1").await.expect(200);
+    let second = ticket().await;
+    let _ = apply(&first, "a", "2").await.expect(200);
+    let _ = apply(&second, "a", "3").await.expect(200);
+    apply(&first, "a", "4").await.expect_reason(409, "Conflict");
+    // It would replace nothing.
+    let _ = apply(&first, "a", "3").await.expect(200);
+
+    // The command takes a ticket, which counts although its apply changes nothing.
+    barque(cluster, namespace, "apply --field-manager test", &[config_map("a", "3")]).await.ok();
+    assert!(apply(&second, "a", "5").await.expect(409).text().contains("overtaken"));
+    assert_eq!(find(client, &format!("{namespace}/configmaps/a")).await.unwrap()["data"]["value"], "3");
+    apply("soon", "a", "6").await.expect_reason(400, "BadRequest");
+    // Neither an apply without a ticket is refused, nor one of other objects.
+    send(client, "no-ticket", &format!("{namespace}&release=app"), &[config_map("a", "7")]).await;
+    let _ = apply(&first, "b", "1").await.expect(200);
+}
+
+/// Only a new image of a workload that stops first costs a probe, and none is left behind.
+async fn probes(cluster: &Cluster) {
+    let (client, namespace) = (&cluster.client_of(&cluster.leader().await), &cluster.namespace("probes").await);
+    let pods = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=barque.dev%2Finspect-image");
+    let since = client.get(&pods).await.unwrap().expect(200).revision();
+    let mut watch = client.watch(&format!("{pods}&resourceVersion={since}")).await.unwrap();
+    let apply = async |web: &str, db: &str, setting: &str| {
+        let objects = [("web", web, "RollingUpdate"), ("db", db, "Recreate")].map(|(name, image, strategy)| {
+            let mut workload = deployment(name, 1, "");
+            workload["spec"]["strategy"] = json!({"type": strategy});
+            let container = &mut workload["spec"]["template"]["spec"]["containers"][0];
+            container["image"] = json!(image);
+            container["args"] = json!([setting]);
+            workload
+        });
+        let output = barque(cluster, namespace, "apply --wait --stable-for 0s", &objects).await;
+        assert!(!output.stderr.contains("Warning: deployment"), "{}", output.stderr);
+        output.ok();
+    };
+    apply("web:1", "db:1", "a").await;
+    apply("web:2", "db:1", "b").await;
+    apply("web:2", "db:2", "b").await;
+    let first = watch.expect(wait::DEADLINE).await.object;
+    assert_eq!(first["spec"]["containers"][0]["image"], "db:2", "{first}");
+    expect(client, &pods, "/items", json!([])).await;
+}
+
+/// Keeps out a rollback that leaves the bad value in a ConfigMap that came before the migration.
+async fn early_configuration(cluster: &Cluster) {
+    let (client, namespace) = (&cluster.client_of(&cluster.leader().await), &cluster.namespace("early").await);
+    let apply = async |value: &str, version: &str| {
+        let (mut hook, mut first) = (config_map("hook", value), config_map("first", value));
+        hook["metadata"]["annotations"] = json!({"helm.sh/hook": "pre-install,pre-upgrade"});
+        first["metadata"]["annotations"] = json!({"barque.dev/run-first": "true"});
+        let mut web = deployment("web", 1, "");
+        web["spec"]["template"]["spec"]["containers"][0]["envFrom"] =
+            json!([{"configMapRef": {"name": "hook"}}, {"configMapRef": {"name": "first"}}]);
+        barque(cluster, namespace, "apply", &[hook, first, web, config_map("version", version)]).await.ok();
+    };
+    let assert_values = async |expected: &str| {
+        for name in ["hook", "first"] {
+            let found = find(client, &format!("{namespace}/configmaps/{name}")).await.unwrap();
+            assert_eq!(found["data"]["value"], expected, "{name}");
+        }
+    };
+    apply("good", "1").await;
+    apply("bad", "2").await;
+    assert_values("bad").await;
+    barque(cluster, namespace, "rollback app", &[]).await.ok();
+    assert_values("good").await;
+    apply("good", "3").await;
+    barque(cluster, namespace, "rollback app --to 1", &[]).await.ok();
+    assert_values("good").await;
 }
 
 async fn failover(cluster: &Cluster, namespace: &str) {

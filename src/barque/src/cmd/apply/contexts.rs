@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::error::ApplyError;
 use super::first::{First, changes_objects};
-use super::request::{Request, Watch};
+use super::request::{self, Request, Watch};
 use super::sources::{Manifests, Sources};
 use crate::cmd::output::Output;
 use crate::cmd::release::api;
@@ -57,7 +57,9 @@ impl State {
             ApplyError::Release(ReleaseError::Superseded { .. }) => Self::Superseded,
             ApplyError::Release(ReleaseError::Failed { .. }) if changed => Self::NotRolledBack,
             ApplyError::Hook(HookError::Unfinished { .. }) => Self::NotRolledBack,
-            ApplyError::Release(ReleaseError::Failed { .. } | ReleaseError::Unsupported)
+            ApplyError::Release(
+                ReleaseError::Failed { .. } | ReleaseError::Unsupported | ReleaseError::NoImage { .. },
+            )
             | ApplyError::Rejected { .. }
             | ApplyError::FirstJob { .. }
             | ApplyError::Hook(_)
@@ -135,8 +137,8 @@ impl<'a> Step<'a> {
 
     async fn apply(&mut self, request: Request<'_>) -> Result<(), ApplyError> {
         let first = First { cluster: self.cluster, manifests: &self.manifests, request };
-        let plan = first.run().await?;
-        let applied = request.apply(self.cluster, &plan.manifests()).await?;
+        let (plan, response) = first.send().await?;
+        let applied = request::read(response, self.cluster, &plan.members)?;
         err!("{}", applied.lines(&self.cluster.prefix));
         let changes = changes_objects(&applied);
         let recorded = applied.release.ok_or(ApplyError::Unrecorded)?;
@@ -154,7 +156,7 @@ impl<'a> Step<'a> {
             Ok(undone) => undone,
             Err(error) => {
                 cluster.note(chain(&error));
-                let is_unknown = matches!(error, ReleaseError::UnknownOutcome);
+                let is_unknown = matches!(error, ReleaseError::UnknownOutcome { .. });
                 self.state = if is_unknown { State::Unknown } else { State::NotRolledBack };
                 return;
             }
@@ -216,7 +218,7 @@ mod tests {
             (refused(403).into(), false, State::NotApplied),
             (refused(500).into(), false, State::Unknown),
             (ApplyError::UnknownOutcome { key: String::new() }, false, State::Unknown),
-            (ApplyError::Release(ReleaseError::GaveUp { revision: 2 }), true, State::Unknown),
+            (ApplyError::Release(ReleaseError::GaveUp { id: RevisionId::default() }), true, State::Unknown),
             (ApplyError::Release(refused(401).into()), true, State::Unknown),
             (failed(), true, State::NotRolledBack),
             (failed(), false, State::NotApplied),

@@ -46,7 +46,14 @@ pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
     let clusters = Cluster::open_all(&args.remote)?;
     sources.prepare(&clusters, false).await?;
     let key = World::system().new_uid();
-    let request = Request { args: &args.request, watch: Watch::default(), dry_run: true, key: &key };
+    let request = Request {
+        args: &args.request,
+        watch: Watch::default(),
+        dry_run: true,
+        key: &key,
+        tickets: &[],
+        checks_images: false,
+    };
     let mut output = String::new();
     for cluster in &clusters {
         let manifests = sources.manifests(Some(cluster), true).await?;

@@ -27,6 +27,8 @@ use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, i
 use crate::cmd::release::hooks::run::{Runner, stamped};
 use crate::cmd::release::hooks::stored::{self, Summary};
 use crate::cmd::release::hooks::{former, trial};
+use crate::cmd::release::prepull::plan::{is_login, stops_first};
+use crate::cmd::release::prepull::{self, Probes};
 use crate::cmd::release::{api, rollback, wait};
 
 /// Only in dry runs, where it shows in the diff.
@@ -68,20 +70,49 @@ fn needed_by(users: impl Iterator<Item = usize>, objects: &[Value], namespace: &
     found
 }
 
+/// The positions of what the running `members` use, except those that run first. `objects` begins with the members.
+fn used(members: &[Value], objects: &[Value], namespace: &str, is_new: impl Fn(usize) -> bool) -> BTreeSet<usize> {
+    let is_running = |at: &usize| {
+        let spec = &members[*at]["spec"];
+        !runs_first(&members[*at]) && !is_new(*at) && (spec["template"].is_object() || spec["jobTemplate"].is_object())
+    };
+    needed_by((0..members.len()).filter(is_running), objects, namespace)
+}
+
+/// The ids of the ConfigMaps and Secrets that some objects read.
+fn read_by<'a>(objects: impl Iterator<Item = &'a Value>, namespace: &str) -> BTreeSet<String> {
+    objects.flat_map(|object| inputs::named(object, namespace)).map(|(_, input)| id(&input, namespace)).collect()
+}
+
+/// The positions of the existing run-first ConfigMaps and Secrets that a running workload uses, and of which a copy
+/// will do for whatever runs first. They change with the rest, so that a rollback restores them.
+fn deferred(members: &[Value], hooks: &[Value], namespace: &str, is_new: impl Fn(usize) -> bool) -> BTreeSet<usize> {
+    let objects = [members, hooks].concat();
+    let first = (0..objects.len()).filter(|at| *at >= members.len() || runs_first(&objects[*at]));
+    let needed = needed_by(first.clone(), &objects, namespace);
+    let in_place = needed_by(first.clone().filter(|at| !is_task(&objects[*at])), &objects, namespace);
+    let read = read_by(first.map(|at| &objects[at]), namespace);
+    let can_wait = |at: &usize| {
+        let object = &objects[*at];
+        let is_copied = read.contains(&id(object, namespace)) && !in_place.contains(at);
+        *at < members.len()
+            && matches!(object["kind"].as_str(), Some("ConfigMap" | "Secret"))
+            && runs_first(object)
+            && !is_new(*at)
+            && (is_copied || !needed.contains(at))
+    };
+    used(members, &objects, namespace, &is_new).into_iter().filter(can_wait).collect()
+}
+
 /// The positions of the members that `early` objects need, unless a running workload uses them. A ConfigMap or Secret
 /// that exists is not changed for a task, which reads a copy.
 fn prerequisites(members: &[Value], early: &[Value], namespace: &str, is_new: impl Fn(usize) -> bool) -> Vec<usize> {
     let objects = [members, early].concat();
-    let (rest, first) = ((0..members.len()).filter(|at| !runs_first(&members[*at])), members.len()..objects.len());
-    let is_running = |at: &usize| {
-        let spec = &objects[*at]["spec"];
-        !is_new(*at) && (spec["template"].is_object() || spec["jobTemplate"].is_object())
-    };
-    let in_use = needed_by(rest.filter(is_running), &objects, namespace);
+    let first = members.len()..objects.len();
+    let in_use = used(members, &objects, namespace, &is_new);
     let needed = needed_by(first.clone(), &objects, namespace);
     let in_place = needed_by(first.filter(|at| !is_task(&objects[*at])), &objects, namespace);
-    let read = early.iter().flat_map(|object| inputs::named(object, namespace));
-    let read: BTreeSet<String> = read.map(|(_, input)| id(&input, namespace)).collect();
+    let read = read_by(early.iter(), namespace);
     let comes_along = |at: &usize| match objects[*at]["kind"].as_str() {
         Some("Namespace" | "CustomResourceDefinition") => is_new(*at),
         Some("ConfigMap" | "Secret") if read.contains(&id(&objects[*at], namespace)) && !in_place.contains(at) => {
@@ -98,7 +129,7 @@ pub fn changes_objects(applied: &Applied) -> bool {
 
 /// An apply with its hooks set apart.
 pub struct Plan {
-    members: Manifests,
+    pub members: Manifests,
     hooks: Vec<Value>,
     runs: Vec<Run>,
     /// The newest revision has recorded other hooks.
@@ -353,8 +384,35 @@ impl First<'_> {
         Ok(plan)
     }
 
+    /// Brings new images to the nodes of the Pods that would stop first. The apply itself reports a refusal.
+    async fn prepull(&self) -> Result<Probes, ApplyError> {
+        let objects = &self.manifests.objects;
+        if !self.request.checks_images || !objects.iter().any(stops_first) {
+            return Ok(Probes::default());
+        }
+        let counts = |it: &Value| !is_hook(it) && (stops_first(it) || is_login(it) || it["kind"] == "Namespace");
+        let part = self.manifests.only(|at| counts(&objects[at]));
+        let response = Request { dry_run: true, ..self.request }.post(self.cluster, &part, &[]).await?;
+        let Ok(preview) = response else { return Ok(Probes::default()) };
+        let hooks: Vec<&Value> = objects.iter().filter(|object| is_hook(object)).collect();
+        Ok(prepull::run(self.cluster, &preview.body, &hooks).await?)
+    }
+
+    /// Sends the apply, after all that precedes it. No migration runs for an image that cannot come.
+    pub async fn send(&self) -> Result<(Plan, Response), ApplyError> {
+        let probes = self.prepull().await?;
+        let sent = async {
+            let plan = if self.request.dry_run { self.checkable().await? } else { self.run().await? };
+            let response = self.request.send(self.cluster, &plan.manifests()).await?;
+            Ok::<_, ApplyError>((plan, response))
+        };
+        let sent = sent.await;
+        probes.release(self.cluster, matches!(sent, Ok((_, Ok(_))))).await;
+        sent
+    }
+
     /// Checks the whole release, and then runs what precedes its transaction.
-    pub async fn run(&self) -> Result<Plan, ApplyError> {
+    async fn run(&self) -> Result<Plan, ApplyError> {
         let mut plan = self.split()?;
         if plan.is_plain() {
             return Ok(plan);
@@ -369,9 +427,11 @@ impl First<'_> {
         let (runner, members) = (self.decide(&mut plan, &preview).await?, self.members().objects);
         let pre: Vec<Run> = plan.runs.iter().filter(|run| run.phase.starts_with("pre-")).cloned().collect();
         if !pre.is_empty() || plan.members.has_first_jobs() {
-            let mut early: Vec<Value> = members.iter().filter(|object| runs_first(object)).cloned().collect();
-            early.extend(preview.release.iter().flat_map(|recorded| stamped(&recorded.id, &pre, &plan.hooks)));
+            let hooks: Vec<Value> = preview.release.iter().flat_map(|it| stamped(&it.id, &pre, &plan.hooks)).collect();
             let is_new = |index: usize| preview.items.get(index).is_some_and(|item| item.result == "created");
+            let later = deferred(&members, &hooks, self.namespace(), is_new);
+            let now = (0..members.len()).filter(|at| runs_first(&members[*at]) && !later.contains(at));
+            let early: Vec<Value> = now.map(|at| members[at].clone()).chain(hooks).collect();
             let needed = prerequisites(&members, &early, self.namespace(), is_new);
             runner.step(&needed.into_iter().map(|index| &members[index]).collect::<Vec<_>>()).await?;
             let count = plan.runs.partition_point(|run| !run.phase.starts_with("post-"));
@@ -412,7 +472,7 @@ impl First<'_> {
         cluster.note(format!("Rolling back revision {revision}: {message}"));
         let undone = match api::rollback(&cluster.remote, id, revision.saturating_sub(1), false).await {
             Ok(undone) => undone,
-            Err(error @ ReleaseError::UnknownOutcome) => return Some(error),
+            Err(error @ ReleaseError::UnknownOutcome { .. }) => return Some(error),
             Err(error) => {
                 cluster.note(format!("The rollback was refused: {}", chain(&error)));
                 return None;
@@ -453,5 +513,31 @@ mod tests {
         let with_old = |old: &[usize]| prerequisites(&members, &early, "shop", |index| !old.contains(&index));
         assert_eq!(with_old(&[0, 4, 5]), [1, 3, 6]);
         assert_eq!(with_old(&[0, 1, 3, 5, 6]), [5, 6]);
+    }
+
+    #[test]
+    fn configuration_that_runs_first_waits_for_the_rest_if_a_copy_will_do() {
+        let first = json!({RUN_FIRST: "true"});
+        let input = |kind: &str, name: &str| {
+            let metadata = json!({"name": name, "annotations": first});
+            json!({"apiVersion": "v1", "kind": kind, "metadata": metadata})
+        };
+        let user = |version: &str, kind: &str, notes: &Value, names: &[&str]| {
+            let from: Vec<Value> = names.iter().map(|name| json!({"configMapRef": {"name": name}})).collect();
+            let pod = json!({"imagePullSecrets": [{"name": "login"}], "containers": [{"envFrom": from}]});
+            json!({"apiVersion": version, "kind": kind, "metadata": {"annotations": notes}, "spec": {"template": {"spec": pod}}})
+        };
+        let members = [
+            input("ConfigMap", "shared"),
+            input("ConfigMap", "of-db"),
+            input("ConfigMap", "of-job"),
+            input("Secret", "login"),
+            user("apps/v1", "Deployment", &json!({}), &["shared", "of-db"]),
+            user("batch/v1", "Job", &first, &["shared", "of-db", "of-job"]),
+            user("apps/v1", "StatefulSet", &first, &["of-db"]),
+        ];
+        let with_new = |new: &[usize]| deferred(&members, &[], "shop", |index| new.contains(&index));
+        assert_eq!(with_new(&[]), BTreeSet::from([0]));
+        assert!(with_new(&[0]).is_empty() && with_new(&[4]).is_empty());
     }
 }

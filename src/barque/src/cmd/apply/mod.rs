@@ -7,15 +7,18 @@ mod delivery;
 pub mod diff;
 mod error;
 mod existing;
+mod fingerprint;
 mod first;
 mod images;
 mod neighbours;
 mod pins;
 mod project;
+mod repeat;
 mod request;
 mod shipping;
 mod sources;
 mod tags;
+mod tidy;
 
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::releases::RevisionId;
@@ -26,7 +29,7 @@ use barque_process::{err, errln, out, outln};
 use clap::{Args, ValueEnum};
 
 use crate::cmd::output::Output;
-use crate::cmd::release::api::seconds;
+use crate::cmd::release::api::{self, seconds};
 use crate::cmd::release::cluster::Cluster;
 use error::ApplyError;
 use first::{First, changes_objects};
@@ -55,6 +58,9 @@ pub struct ApplyArgs {
     /// How long they must stay healthy [default: 15s].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     stable_for: Option<u64>,
+    /// Replace Pods even if their nodes cannot get the new image.
+    #[arg(long)]
+    skip_image_check: bool,
     /// Repeating the command with the same key returns the first result [default: random].
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
@@ -92,6 +98,11 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     if args.output == Format::Yaml && clusters.len() > 1 {
         return Err(ApplyError::YamlOfSeveral);
     }
+    // Before the builds, during which another apply may overtake this one.
+    let mut tickets = Vec::new();
+    for cluster in clusters.iter().filter(|_| !dry_run) {
+        tickets.push(api::ticket(&cluster.remote).await);
+    }
     sources.prepare(&clusters, !dry_run).await?;
     let key = args.idempotency_key.clone().unwrap_or_else(|| World::system().new_uid());
     let watch = Watch {
@@ -100,7 +111,8 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
         timeout_seconds: args.timeout,
         stable_seconds: args.stable_for,
     };
-    let request = Request { args: &args.request, watch, dry_run, key: &key };
+    let checks_images = !dry_run && !args.skip_image_check;
+    let request = Request { args: &args.request, watch, dry_run, key: &key, tickets: &tickets, checks_images };
     if let [cluster] = clusters.as_slice() {
         let manifests = sources.manifests(Some(cluster), dry_run).await?;
         return apply(cluster, &manifests, request, args.output).await;
@@ -116,14 +128,12 @@ async fn apply(
     format: Format,
 ) -> Result<(), ApplyError> {
     let first = First { cluster, manifests, request };
-    let plan = if request.dry_run { first.checkable().await? } else { first.run().await? };
-    let sent = plan.manifests();
-    let mut response = request.send(cluster, &sent).await?;
+    let (plan, mut response) = first.send().await?;
     if let Some(json) = request::json_of(&mut response).filter(|_| format == Format::Json) {
         diff::mask_previous(json);
         outln!("{json:#}");
     }
-    let applied = request::read(response, cluster, &sent)?;
+    let applied = request::read(response, cluster, &plan.members)?;
     match format {
         Format::Text => out!("{}", applied.lines("")),
         Format::Yaml => out!("{}", yaml(manifests)),

@@ -66,6 +66,10 @@ pub struct Request<'a> {
     pub dry_run: bool,
     /// The `Idempotency-Key`.
     pub key: &'a str,
+    /// For each cluster, when the command began.
+    pub tickets: &'a [Option<String>],
+    /// Nodes must have their new images before Pods are stopped.
+    pub checks_images: bool,
 }
 
 /// A refusal is a response too: `-o json` prints it.
@@ -188,7 +192,8 @@ impl Request<'_> {
         let body = json!({"apiVersion": "v1", "kind": "List", "items": manifests.objects});
         // Two contexts may be one cluster.
         let key = cluster.position.map_or(self.key.to_owned(), |position| format!("{}-{position}", self.key));
-        match remote.call_with(Apply { options, body }, Options::DEFAULT.with_key(&key)).await {
+        let ticket = self.tickets.get(cluster.position.unwrap_or(0)).and_then(Option::as_deref);
+        match remote.call_with(Apply { options, body }, Options::DEFAULT.with_key(&key).with_ticket(ticket)).await {
             Err(error) if error.is_outcome_unknown() && !self.dry_run => {
                 errln!("warning: {}", barque_process::errors::chain(&error));
                 Err(ApplyError::UnknownOutcome { key: self.key.to_owned() })
@@ -267,7 +272,8 @@ mod tests {
     use super::*;
 
     fn query(args: &RequestArgs, watch: Watch, manifests: &Manifests) -> Result<String, ApplyError> {
-        let parameters = Request { args, watch, dry_run: false, key: "" }.release_parameters(manifests)?;
+        let request = Request { args, watch, dry_run: false, key: "", tickets: &[], checks_images: false };
+        let parameters = request.release_parameters(manifests)?;
         Ok(parameters.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "))
     }
 

@@ -1,9 +1,13 @@
 //! The requests and argument types that the commands share.
 
+use std::time::Duration;
+
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
-use barque_admin::routes::releases::{Applied, ListReleases, ListRevisions, RevisionId, Revisions, RollBack};
+use barque_admin::routes::releases::{
+    Applied, ListReleases, ListRevisions, RevisionId, Revisions, RollBack, TICKET_NAME,
+};
 use barque_api::cron::go_duration;
 use barque_api::names;
 use reqwest::Method;
@@ -12,6 +16,8 @@ use serde_json::Value;
 use super::error::ReleaseError;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
+/// The requests that follow it retry, and report a cluster that is down.
+const FOR_TICKET: Options<'static> = Options::new(Duration::from_secs(10), Duration::ZERO);
 
 /// Accepts a duration.
 pub fn seconds(text: &str) -> Result<u64, &'static str> {
@@ -48,12 +54,21 @@ pub async fn history(
     Err(ReleaseError::NoRelease { namespace: first.to_owned(), name: name.to_owned() })
 }
 
+/// Says that an apply begins now. Without one, as from an older master, it replaces whatever it finds.
+pub async fn ticket(remote: &Remote) -> Option<String> {
+    let request = ListRevisions { namespace: remote.namespace().to_owned(), name: TICKET_NAME.to_owned() };
+    let reply = remote.call_with(request, FOR_TICKET).await.ok()?;
+    reply.json["ticket"].as_str().map(str::to_owned)
+}
+
 /// Undoes the revisions after `to`, provided that `newest` still is the newest.
 pub async fn rollback(remote: &Remote, newest: &RevisionId, to: u64, dry_run: bool) -> Result<Applied, ReleaseError> {
     let RevisionId { namespace, name, revision } = newest.clone();
     let request = RollBack { namespace, name, revision, to, dry_run: dry_run.then(|| "All".to_owned()) };
     match remote.call(request).await {
-        Err(error) if error.is_outcome_unknown() && !dry_run => Err(ReleaseError::UnknownOutcome),
+        Err(error) if error.is_outcome_unknown() && !dry_run => {
+            Err(ReleaseError::UnknownOutcome { id: newest.clone() })
+        }
         other => Ok(other?.body),
     }
 }

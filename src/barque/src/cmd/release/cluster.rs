@@ -5,6 +5,8 @@ use std::fmt::Display;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_process::errln;
 
+use crate::cmd::remedy::{addressed, with_options};
+
 pub struct Cluster {
     pub remote: Remote,
     /// `CONTEXT: ` if the command has several clusters, and otherwise empty.
@@ -54,8 +56,12 @@ impl Cluster {
         self.args.context.as_deref().unwrap_or_default()
     }
 
-    /// Prints progress on standard error.
+    /// Prints progress on standard error. The commands in it are for this cluster.
     pub fn note(&self, text: impl Display) {
+        let text = match self.position {
+            Some(_) => with_options(&text.to_string(), self.command(&[]).trim_start_matches("barque")),
+            None => addressed(text),
+        };
         errln!("{}{text}", self.prefix);
     }
 

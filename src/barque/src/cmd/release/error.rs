@@ -2,6 +2,7 @@
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
+use barque_admin::routes::releases::RevisionId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseError {
@@ -25,8 +26,8 @@ pub enum ReleaseError {
     NoWorkload { name: String, known: String },
     #[error("{0} logs could not be read")]
     Unread(usize),
-    #[error("no response: either all objects were removed or none; see `barque history`")]
-    UnknownRemoval,
+    #[error("no response: either all objects were removed or none; see `barque history {} -n {}`", .id.name, .id.namespace)]
+    UnknownRemoval { id: RevisionId },
     #[error(
         "revision 1 is the first: `--to 0` restores what it took over, and `barque remove` deletes the application"
     )]
@@ -35,18 +36,32 @@ pub enum ReleaseError {
     NothingToUndo,
     #[error("the newest revision is {newest}; --to must be lower")]
     NotEarlier { newest: u64 },
-    #[error("revision {revision} already undid revision {undone}; choose one from `barque history` and pass --to")]
-    AlreadyUndone { revision: u64, undone: u64 },
-    #[error("no response: either all objects were restored or none; see `barque history`")]
-    UnknownOutcome,
+    #[error(
+        "revision {} already undid revision {undone}; choose one from `barque history {} -n {}` and pass --to",
+        .id.revision, .id.name, .id.namespace
+    )]
+    AlreadyUndone { id: RevisionId, undone: u64 },
+    #[error("no response: either all objects were restored or none; see `barque history {} -n {}`", .id.name, .id.namespace)]
+    UnknownOutcome { id: RevisionId },
+    #[error(
+        "nothing was changed: {workload} would stop before its replacement starts, and {problem}. \
+         {hint}To stop it anyway, add --skip-image-check"
+    )]
+    NoImage { workload: String, problem: String, hint: String },
     #[error("revision {revision} failed and is still in place: {message}")]
     Failed { revision: u64, message: String, is_preexisting: bool },
     #[error("revision {revision} was rolled back: {message}")]
     RolledBack { revision: u64, message: String },
     #[error("revision {revision} was rolled back ({message}), but the rollback is not healthy")]
     UnhealthyRollback { revision: u64, message: String, source: Box<ReleaseError> },
-    #[error("revision {revision} was superseded by another before it was healthy; see `barque history`")]
-    Superseded { revision: u64 },
-    #[error("timed out waiting for revision {revision}; the leader is still monitoring it: see `barque history`")]
-    GaveUp { revision: u64 },
+    #[error(
+        "revision {} was superseded by another before it was healthy; see `barque history {} -n {}`",
+        .id.revision, .id.name, .id.namespace
+    )]
+    Superseded { id: RevisionId },
+    #[error(
+        "timed out waiting for revision {}; the leader is still monitoring it: see `barque history {} -n {}`",
+        .id.revision, .id.name, .id.namespace
+    )]
+    GaveUp { id: RevisionId },
 }

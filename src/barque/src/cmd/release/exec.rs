@@ -38,7 +38,8 @@ pub async fn run(args: ExecArgs) -> Result<(), Box<dyn Error>> {
     let is_ready =
         |pod: &&Value| list(pod, "/status/conditions").iter().any(|it| it["type"] == "Ready" && it["status"] == "True");
     let pod = pods.iter().find(is_ready).or(pods.first());
-    let pod = pod.ok_or_else(|| format!("{workload} has no running Pod; see `barque ps`"))?;
+    let (name, namespace) = (&release.head.id.name, &release.head.id.namespace);
+    let pod = pod.ok_or_else(|| format!("{workload} has no running Pod; see `barque ps {name} -n {namespace}`"))?;
     if pods.len() > 1 {
         errln!("Running in the Pod {}.", text(pod, "/metadata/name"));
     }

@@ -10,6 +10,7 @@ pub mod logs;
 mod objects;
 mod one_off;
 pub mod poll;
+pub mod prepull;
 pub mod ps;
 pub mod remove;
 pub mod restart;

@@ -8,6 +8,7 @@ use super::error::ReleaseError;
 use super::hooks::run::report;
 use super::hooks::stored::{Choice, Stored};
 use super::objects::{Release, ReleaseArgs};
+use crate::cmd::remedy::addressed;
 
 /// Arguments of `barque remove`.
 #[derive(Debug, Args)]
@@ -35,19 +36,22 @@ pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
     }
     let ran = hooks.before(&release.head.id, args.dry_run).await?;
     let applied = match release.remote.call(request(args.dry_run)).await {
-        Err(error) if error.is_outcome_unknown() && !args.dry_run => return Err(ReleaseError::UnknownRemoval),
+        Err(error) if error.is_outcome_unknown() && !args.dry_run => {
+            return Err(ReleaseError::UnknownRemoval { id: release.head.id.clone() });
+        }
         reply => reply?.body,
     };
     out!("{}", applied.lines(""));
     for note in applied.notes() {
-        errln!("{note}");
+        errln!("{}", addressed(note));
     }
     let recorded = applied.release.filter(|_| !args.dry_run);
     if applied.pruned.is_empty() {
         errln!("Nothing is left to remove.");
     } else if let Some(recorded) = &recorded {
         let RevisionId { namespace, name, revision } = &recorded.id;
-        errln!("Release {namespace}/{name}: revision {revision} removes it. `barque rollback` brings it back.");
+        let remedy = addressed(format!("`barque rollback {name} -n {namespace}` brings it back."));
+        errln!("Release {namespace}/{name}: revision {revision} removes it. {remedy}");
     }
     if let Some(recorded) = recorded {
         report(&release.remote, &recorded.id, &ran).await?;

@@ -49,8 +49,8 @@ pub enum RestartError {
     Nothing,
     #[error("{workload} failed after its restart: {message}")]
     Failed { workload: String, message: String },
-    #[error("timed out; the restart goes on: see `barque ps`")]
-    TimedOut,
+    #[error("timed out; the restart goes on: see `barque ps {name} -n {namespace}`")]
+    TimedOut { namespace: String, name: String },
 }
 
 /// Why a new template would start no rollout, or none whose health the masters report.
@@ -123,5 +123,5 @@ pub async fn run(args: RestartArgs) -> Result<(), RestartError> {
         }
         poll.show(lines, |line| errln!("{line}"));
     }
-    Err(RestartError::TimedOut)
+    Err(RestartError::TimedOut { namespace: release.head.id.namespace, name: release.head.id.name })
 }

@@ -10,6 +10,7 @@ use super::cluster::Cluster;
 use super::error::ReleaseError;
 use super::hooks::run::report;
 use super::hooks::stored::{Choice, Stored, Summary};
+use super::prepull::{self, Probes};
 use super::wait;
 
 /// Arguments of `barque rollback`.
@@ -30,6 +31,9 @@ pub struct ReleaseRollbackArgs {
     /// Wait until the restored workloads are healthy.
     #[arg(long)]
     wait: bool,
+    /// Replace Pods even if their nodes cannot get the earlier image.
+    #[arg(long)]
+    skip_image_check: bool,
     /// What to do about Helm's rollback hooks [default: run them if you applied them, and otherwise skip them].
     #[arg(long, value_enum)]
     hooks: Option<Choice>,
@@ -55,11 +59,21 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     // As in Helm, the hooks are those of the revision that comes back. One that has left the history has none.
     let target = revisions.iter().find(|it| it.id.revision == to).map(|it| it.id.clone()).unwrap_or_default();
     let hooks = Stored::open(remote, &target, "rollback", args.hooks).await?;
-    if hooks.has_pre_hooks() {
-        api::rollback(remote, newest, to, true).await?;
+    let (mut probes, checks_images) = (Probes::default(), !args.dry_run && !args.skip_image_check);
+    if checks_images || hooks.has_pre_hooks() {
+        let preview = api::rollback(remote, newest, to, true).await?;
+        if checks_images {
+            probes = prepull::run(&cluster, &preview, &[]).await?;
+        }
     }
-    let ran = hooks.before(newest, args.dry_run).await?;
-    let applied = api::rollback(&cluster.remote, newest, to, args.dry_run).await?;
+    let result = async {
+        let ran = hooks.before(newest, args.dry_run).await?;
+        let applied = api::rollback(remote, newest, to, args.dry_run).await?;
+        Ok::<_, ReleaseError>((ran, applied))
+    };
+    let result = result.await;
+    probes.release(&cluster, result.is_ok()).await;
+    let (ran, applied) = result?;
     for note in applied.notes() {
         cluster.note(note);
     }
@@ -101,7 +115,7 @@ fn choose(revisions: &[Revision], to: Option<u64>) -> Result<(&RevisionId, u64),
     let last = revisions.iter().rfind(|revision| revision.changed > 0 || revision.undoes.is_some());
     let last = last.ok_or(ReleaseError::NothingToUndo)?;
     match last.undoes {
-        Some(undone) => Err(ReleaseError::AlreadyUndone { revision: last.id.revision, undone }),
+        Some(undone) => Err(ReleaseError::AlreadyUndone { id: last.id.clone(), undone }),
         None if last.id.revision == 1 => Err(ReleaseError::OnlyRevision),
         None => Ok((newest, last.id.revision.saturating_sub(1))),
     }
@@ -127,7 +141,10 @@ mod tests {
         assert!(matches!(chosen(&[(3, None), (0, None)], None), Err(ReleaseError::OnlyRevision)));
         assert!(matches!(chosen(&[(0, None)], None), Err(ReleaseError::NothingToUndo)));
         let undone = [(3, None), (1, None), (1, Some(2))];
-        assert!(matches!(chosen(&undone, None), Err(ReleaseError::AlreadyUndone { revision: 3, undone: 2 })));
+        assert!(matches!(
+            chosen(&undone, None),
+            Err(ReleaseError::AlreadyUndone { id: RevisionId { revision: 3, .. }, undone: 2 })
+        ));
         assert_eq!(chosen(&undone, Some(2)).unwrap(), (3, 2));
         assert!(matches!(chosen(&undone, Some(3)), Err(ReleaseError::NotEarlier { newest: 3 })));
     }

@@ -55,8 +55,8 @@ fn verdict(cluster: &Cluster, decided: Revision, details: &RevisionDetails) -> R
             Err(ReleaseError::Failed { revision, message: decided.message, is_preexisting: details.is_preexisting })
         }
         Phase::RolledBack => Err(ReleaseError::RolledBack { revision, message: decided.message }),
-        Phase::Superseded => Err(ReleaseError::Superseded { revision }),
-        Phase::Progressing => Err(ReleaseError::GaveUp { revision }),
+        Phase::Superseded => Err(ReleaseError::Superseded { id: decided.id }),
+        Phase::Progressing => Err(ReleaseError::GaveUp { id: decided.id }),
     }
 }
 
@@ -88,7 +88,7 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
         };
         poll.show(lines, |line| cluster.note(line));
     }
-    Err(ReleaseError::GaveUp { revision: id.revision })
+    Err(ReleaseError::GaveUp { id: id.clone() })
 }
 
 fn progress(revision: &Revision) -> Vec<String> {

@@ -13,7 +13,7 @@ pub enum HookError {
     Stopped { task: String, outcome: String, logs: String, has_failed: bool },
     #[error("{0} is still being deleted; repeat the command to wait for it")]
     Terminating(String),
-    #[error("{hook} belongs to the release {release}; `barque apply --force-conflicts` takes it over")]
+    #[error("{hook} belongs to the release {release}; repeat the apply with --force-conflicts to take it over")]
     Foreign { hook: String, release: String },
     #[error("{0} has an invalid record of its inputs; delete it, and it runs again")]
     Inputs(String, #[source] serde_json::Error),
