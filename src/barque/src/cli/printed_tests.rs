@@ -15,6 +15,7 @@ const NAMES: &[&str] = &[
     "dev --hosts",
     "dev load",
     "exec",
+    "image",
     "image ship",
     "init",
     "join",
