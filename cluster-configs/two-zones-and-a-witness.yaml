@@ -28,7 +28,7 @@ leadership:
 defaults: 4
 # Clients and Pods leave machines that half work, and replicas return to zones that recover.
 failover: {drainUnfitMasters: true, replaceStuckPods: true, rebalance: true}
-images: {copyBetweenNodes: true, pinComposeProjects: true}
+images: {copyBetweenNodes: true, pinComposeProjects: true, backUp: true, collectGarbage: true}
 nodes: {mountNamespaces: true}
 releases: {strict: true}
 teams: {wildcardsOwnNames: true}

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Copies and pins of images (RFD 0027). Shipping needs no setting.
+/// Copies, pins, backups and garbage collection of images (RFD 0027). Shipping needs no setting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[non_exhaustive]
@@ -13,6 +13,12 @@ pub struct ImagesConfig {
     /// Whether `barque apply` pins the images of Compose projects to digests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pin_compose_projects: Option<bool>,
+    /// Whether shipped images, and those pinned by id, go to the bucket where volumes are backed up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub back_up: Option<bool>,
+    /// Whether replaced Jobs, and shipped images that are old or that only rollbacks need, may be deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collect_garbage: Option<bool>,
 }
 
 impl ImagesConfig {
@@ -24,5 +30,15 @@ impl ImagesConfig {
     /// Whether `images.pinComposeProjects` is on.
     pub fn pins(self) -> bool {
         self.pin_compose_projects == Some(true)
+    }
+
+    /// Whether `images.backUp` is on.
+    pub fn backs_up(self) -> bool {
+        self.back_up == Some(true)
+    }
+
+    /// Whether `images.collectGarbage` is on.
+    pub fn collects_garbage(self) -> bool {
+        self.collect_garbage == Some(true)
     }
 }

@@ -95,6 +95,7 @@ pub fn all(
         duties.push(Arc::new(IngressDuty::new(addon, features).strict(config.traefik.is_strict())));
     }
     duties.push(barque_releases::duty(pipeline));
+    duties.extend(config.images.collects_garbage().then(barque_releases::replaced_jobs_duty));
     duties.push(barque_cluster_settings::undo::duty(store));
     Ok(duties)
 }

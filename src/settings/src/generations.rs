@@ -35,6 +35,8 @@ pub enum Feature {
     StrictReleases,
     WildcardsOwnNames,
     StrictTraefik,
+    BackUpImages,
+    CollectGarbage,
 }
 
 /// One default.
@@ -215,7 +217,7 @@ pub const GENERATIONS: &[Generation] = &[
     },
     Generation {
         number: 6,
-        options: &["teams", "traefik"],
+        options: &["images.backUp", "images.collectGarbage", "teams", "traefik"],
         rows: &[
             Row {
                 feature: Feature::WildcardsOwnNames,
@@ -226,6 +228,16 @@ pub const GENERATIONS: &[Generation] = &[
                 feature: Feature::StrictTraefik,
                 setting: Some(("traefik.strict", "true")),
                 change: "Traefik restarts, serves its CRDs, and refuses routes whose restrictions it cannot enforce.",
+            },
+            Row {
+                feature: Feature::BackUpImages,
+                setting: Some(("images.backUp", "true")),
+                change: "Where volumes are backed up, shipped images and those pinned by id go to the bucket too.",
+            },
+            Row {
+                feature: Feature::CollectGarbage,
+                setting: Some(("images.collectGarbage", "true")),
+                change: "Replaced Jobs are deleted, and old shipped images make room even if a rollback needs them.",
             },
         ],
         as_a_whole: &[

@@ -222,10 +222,11 @@ mod tests {
         assert!(check_options(Some(&old), Some(4)).is_ok());
         assert!(check_options(Some(&new), Some(4)).unwrap_err().message.contains("failover.rebalance"));
         assert!(check_options(Some(&new), Some(generations::LATEST)).is_ok());
-        assert!(check_options(Some(&new), Some(5)).unwrap_err().message.contains("has teams,"));
+        assert!(check_options(Some(&new), Some(5)).unwrap_err().message.contains(" teams,"));
         let mut released = new;
-        released.set("teams", serde_json::Value::Null);
-        released.set("traefik", serde_json::Value::Null);
+        for option in generations::options_after(5) {
+            released.set(option, serde_json::Value::Null);
+        }
         assert!(check_options(Some(&released), Some(5)).is_ok());
         let opted_in = ClusterSettings::chosen_in(&serde_json::json!({"notifications": {"receiversFile": "r"}}));
         assert!(check_options(Some(&opted_in), Some(4)).unwrap_err().message.contains("notifications"));

@@ -58,7 +58,12 @@ impl Extensions {
             rebalance: Some(true),
             replace_stuck_pods: Some(true),
             drain_unfit_masters: Some(true),
-            images: ImagesConfig { copy_between_nodes: Some(true), pin_compose_projects: Some(true) },
+            images: ImagesConfig {
+                copy_between_nodes: Some(true),
+                pin_compose_projects: Some(true),
+                back_up: Some(true),
+                collect_garbage: Some(true),
+            },
             nodes: NodesConfig { mount_namespaces: Some(true) },
             releases: ReleasesConfig { strict: Some(true) },
             teams: TeamsConfig { wildcards_own_names: Some(true) },

@@ -61,6 +61,8 @@ fn an_agents_file_is_read_and_written_as_released() {
 #[test]
 fn the_adapters_agree_with_the_table() {
     let mut options: Vec<&str> = generations::options_after(0).collect();
+    // The adapter names that section as a whole.
+    options.retain(|option| !option.starts_with("images."));
     options.sort_unstable();
     assert_eq!(Extensions::names().collect::<Vec<_>>(), options);
     assert_eq!(generations::Feature::MountNamespaces.generation(), AgentExtensions::MOUNTS_NAMESPACES_SINCE);
