@@ -18,4 +18,4 @@ pub use format::{Backup, FormatError, Sealer, Unsealed, verify};
 pub use history::History;
 pub use key::{KeyError, RecoveryKey};
 pub use name::BackupName;
-pub use s3::{Bucket, S3Error, Stored};
+pub use s3::{Bucket, ImageStore, ImageStoreError, S3Error, Stored, StoredStream, StreamWriter};

@@ -3,11 +3,12 @@
 //! A cluster deletes only below its own id and epoch. So clusters can share a bucket, and a
 //! restored cluster leaves the backups of its predecessor alone.
 //!
-//! The volumes' repositories are apart from those, below `PREFIX/barque-volumes/CLUSTER_ID`.
+//! The volumes' repositories and the images are apart from those, below `PREFIX/barque-volumes/CLUSTER_ID`.
 
 mod credentials;
 mod error;
 mod http;
+mod images;
 mod refusal;
 mod volumes;
 
@@ -32,6 +33,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub use self::error::S3Error;
 use self::http::{RESPONSE_TIMEOUT, document, next_chunk};
+pub use self::images::{ImageStore, ImageStoreError, StoredStream, StreamWriter};
 use self::refusal::{element, error_code};
 use crate::name::BackupName;
 

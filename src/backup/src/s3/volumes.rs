@@ -21,7 +21,7 @@ pub(super) fn end_of_folder(key: &str) -> Option<String> {
 }
 
 impl Bucket {
-    fn folder(&self, cluster_id: &str, repository: &str) -> String {
+    pub(super) fn folder(&self, cluster_id: &str, repository: &str) -> String {
         format!("{}{FOLDER}/{cluster_id}/{repository}", self.prefix)
     }
 
