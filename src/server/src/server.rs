@@ -177,6 +177,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone(), callbacks.clone()));
     pipeline.outbound().reach_pods(node_streams.clone(), config.pod_networks.routed_ranges());
     let shipping = Shipping::new(store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
+    shipping.configure(&config);
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
@@ -246,6 +247,10 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     all.push(volume_backups.duty());
     all.push(barque_ceph_volumes::duty(ceph));
     all.push(shipping.duty());
+    // Without that controller, a drain would wait for copies that nothing makes.
+    if !switched_off(&config.duties)?.contains("shipped-images") {
+        pipeline.check_departures_with(barque_shipping::check_departure);
+    }
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
     pipeline.set_strict_releases(config.releases.strict == Some(true));

@@ -13,10 +13,9 @@ use tokio::time::timeout;
 use tonic::Code;
 use tracing::{info, warn};
 
-use crate::Shipping;
 use crate::agents::{Agent, NodeError, all_failed};
-use crate::nodes;
 use crate::records::{self, IMAGES, Image};
+use crate::{Shipping, losses, nodes};
 
 /// With the wait for a slot. The next attempt resumes where this one ends.
 const COPY_TIMEOUT: Duration = Duration::from_hours(1);
@@ -72,10 +71,6 @@ impl Shipping {
         target: &Agent,
         progress: &AtomicU64,
     ) -> Result<(), StatusError> {
-        if sources.is_empty() {
-            let why = format!("no node holds {}; ship it again: {}", image.name(), image.sent.command);
-            return Err(StatusError::new(Reason::NotFound, why));
-        }
         let _slot = self.slots.take(image.name().namespace()).await;
         let mut failures = Vec::<StatusError>::new();
         for source in sources {
@@ -88,6 +83,18 @@ impl Shipping {
                 Err(error) if error.node == target.node && error.code != Code::DataLoss => return Err(error.into()),
                 Err(error) => failures.push(NodeError::new(source, Code::Unavailable, &error.message).into()),
             }
+        }
+        match self.fill_from_bucket(image, target, progress).await {
+            Ok(true) => {
+                info!(image = %image.name(), to = %target.node, "copied a shipped image from the bucket");
+                return Ok(());
+            }
+            Ok(false) => {}
+            Err(error) => failures.push(error.into()),
+        }
+        if failures.is_empty() {
+            let why = format!("no node holds {}; ship it again: {}", image.name(), losses::command(Some(image)));
+            return Err(StatusError::new(Reason::NotFound, why));
         }
         Err(all_failed(&format!("no holder can send the image to node {}", target.node), &failures))
     }

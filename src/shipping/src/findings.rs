@@ -14,15 +14,14 @@ use barque_store::tables::DecodeError;
 use barque_teams::review;
 
 use crate::losses::{self, Loss};
-use crate::needs;
+use crate::needs::{self, TEMPLATED};
 use crate::nodes::{self, Node, Nodes};
 use crate::records::{self, Image};
 
 /// What the leader's loop gets for a copy that it knows to be missing.
-const REPAIR_TIME: Duration = Duration::from_mins(5);
+pub const REPAIR_TIME: Duration = Duration::from_mins(5);
 /// Among the cluster's findings, and among the applications. The worst come first.
 const MAX_LINES: usize = 50;
-pub(crate) const TEMPLATED: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trouble {
@@ -38,6 +37,8 @@ struct Line {
     workloads: BTreeSet<String>,
     holders: BTreeSet<String>,
     commands: BTreeSet<String>,
+    /// The bucket has one of the images.
+    is_saved: bool,
 }
 
 /// Adds the findings about shipped images. Those of teams, and those about old revisions, count as applications.
@@ -47,9 +48,10 @@ pub fn add_findings(health: &mut Health, snapshot: &Snapshot, now: Timestamp) ->
     let mut lines = BTreeMap::<(Trouble, &str), Line>::new();
     for (name, record, trouble) in &troubled {
         let Some(need) = needs.get(name) else { continue };
+        let is_saved = record.as_ref().is_some_and(|image| image.is_saved);
         let (trouble, workloads) = match *trouble {
             trouble if !need.current.is_empty() => (trouble, &need.current),
-            Trouble::Lost(Loss::Gone) => (Trouble::NoRollback, &need.history),
+            Trouble::Lost(Loss::Gone) if !is_saved => (Trouble::NoRollback, &need.history),
             Trouble::FewCopies => (Trouble::FewCopies, &need.history),
             _ => continue,
         };
@@ -57,6 +59,7 @@ pub fn add_findings(health: &mut Health, snapshot: &Snapshot, now: Timestamp) ->
         line.images.insert(format!("{}:{}", name.repository(), name.tag()));
         line.workloads.extend(workloads.iter().cloned());
         line.holders.extend(record.iter().flat_map(|image| image.holders.iter().cloned()));
+        line.is_saved |= is_saved;
         line.commands.insert(losses::command(record.as_ref()));
     }
     let (mut cluster, mut applications) = (Vec::new(), Vec::new());
@@ -124,6 +127,11 @@ impl Line {
                 ("ImageLost", Severity::Info, "gone, so rollbacks to them would fail", remedy)
             }
         };
+        let remedy = if self.is_saved && matches!(trouble, Trouble::Lost(_)) {
+            format!("the leader fetches what the bucket has; if this lasts, check backup.s3, or {remedy}")
+        } else {
+            remedy
+        };
         let which = if trouble == Trouble::NoRollback { "earlier images" } else { "shipped images" };
         let problem = format!("{which} of {workloads} in namespace {namespace} are {state}: {images}");
         Finding::new(Area::Workloads, problem, remedy)
@@ -181,6 +189,8 @@ mod tests {
             assert!(format!("{health:?}").contains(expected), "{health:?}");
             assert_eq!(losses::check_rollback(&snapshot, &web, None).is_ok(), can_roll_back, "{expected}");
             assert!(losses::check_rollback(&snapshot, &web, Some(&web)).is_ok());
+            snapshot.stage(&Image { is_uploaded: true, is_saved: true, ..image.clone() }.put());
+            assert!(losses::check_rollback(&snapshot, &web, None).is_ok(), "the bucket has it");
         }
     }
 }

@@ -1,10 +1,12 @@
 //! The masters' part in images that reach a node without a registry (RFD 0027).
 
 mod agents;
+mod bucket;
 mod commits;
 mod controller;
 mod copies;
 mod delivery;
+mod departure;
 mod findings;
 mod inventory;
 mod losses;
@@ -20,16 +22,20 @@ mod records;
 mod released;
 mod rights;
 mod routes;
+mod saving;
 mod search;
 mod selector;
 mod slots;
+mod spare;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use barque_api::{Reason, StatusError};
 use barque_apiserver::{Consistency, Pipeline, Router};
+use barque_backup::S3Config;
+use barque_config::{ImagesConfig, MasterConfig};
 use barque_images::shipped::Name;
 use barque_master::nodes::NodeStreams;
 use barque_process::errors::chain;
@@ -38,6 +44,7 @@ use barque_runtime::Duty;
 use barque_store::{Op, Precondition};
 
 pub use crate::copies::Copies;
+pub use crate::departure::check_departure;
 pub use crate::findings::add_findings;
 pub use crate::inventory::{Inventory, Prospect};
 pub use crate::losses::check_rollback;
@@ -58,13 +65,30 @@ pub struct Shipping {
     jobs: commits::Jobs,
     /// Deliveries of one image to many nodes would otherwise conflict with each other.
     updating: tokio::sync::Mutex<()>,
+    settings: OnceLock<Settings>,
+}
+
+struct Settings {
+    images: ImagesConfig,
+    s3: Option<S3Config>,
+    backs_up_volumes: bool,
 }
 
 impl Shipping {
     /// Reaches agents through `streams`.
     pub fn new(store: RaftStore, pipeline: Arc<Pipeline>, streams: Arc<NodeStreams>) -> Arc<Self> {
-        let (pool, slots, jobs, updating) = Default::default();
-        Arc::new_cyclic(|this| Self { this: Weak::clone(this), store, pipeline, streams, pool, slots, jobs, updating })
+        let (pool, slots, jobs, updating, settings) = Default::default();
+        Arc::new_cyclic(|this| {
+            let this = Weak::clone(this);
+            Self { this, store, pipeline, streams, pool, slots, jobs, updating, settings }
+        })
+    }
+
+    /// Takes the bucket and the section `images` from a master's settings. Only the first call counts.
+    pub fn configure(&self, config: &MasterConfig) {
+        let backups = config.backups();
+        let (s3, backs_up_volumes) = (backups.s3.clone(), backups.volumes.enabled);
+        self.settings.get_or_init(|| Settings { images: config.images, s3, backs_up_volumes });
     }
 
     /// The leader's controller.
@@ -79,6 +103,15 @@ impl Shipping {
         router.route(self, Self::write_image);
         router.route(self, Self::commit_image);
         router.route(self, Self::delete_image);
+    }
+
+    fn config(&self) -> ImagesConfig {
+        self.settings.get().map(|settings| settings.images).unwrap_or_default()
+    }
+
+    /// Whether `images.collectGarbage` is on.
+    pub(crate) fn collects_garbage(&self) -> bool {
+        self.config().collects_garbage()
     }
 
     fn shared(&self) -> Arc<Self> {

@@ -47,7 +47,7 @@ pub fn command(record: Option<&Image>) -> String {
 }
 
 /// Refuses a rollback that would bring back a shipped image which is gone: it would stop Pods for ones that
-/// cannot start. Nodes that are down may return, so they are no reason.
+/// cannot start. Nodes that are down may return, so they are no reason, and the bucket can bring an image back.
 pub fn check_rollback(snapshot: &Snapshot, restored: &Object, live: Option<&Object>) -> Result<(), StatusError> {
     let names = |object: &Object| {
         let spec = object.get(&["spec"]).map(ToString::to_string).unwrap_or_default();
@@ -56,6 +56,7 @@ pub fn check_rollback(snapshot: &Snapshot, restored: &Object, live: Option<&Obje
     for name in names(restored).difference(&live.map(names).unwrap_or_default()) {
         let (record, nodes) = (records::get(snapshot, name)?, nodes::all(snapshot));
         if let Some(loss @ (Loss::Gone | Loss::NotShipped)) = Loss::of(record.as_ref(), &nodes)
+            && !record.as_ref().is_some_and(|image| image.is_uploaded && image.is_saved)
             && !nodes::are_simulated(&nodes)
         {
             let why = format!("the image {name} is {}; apply that version from its source instead", loss.state());

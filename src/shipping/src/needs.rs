@@ -12,6 +12,8 @@ use barque_store::{Record, Snapshot};
 use regex::bytes::Regex;
 use serde_json::Value;
 
+/// The workloads that users write and that last.
+pub const TEMPLATED: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch"];
 const WORKLOADS: [&str; 10] = [
     "pods",
     "podtemplates",

@@ -35,6 +35,9 @@ pub struct Image {
     pub targets: BTreeSet<String>,
     /// The Unix time since which the leader has wanted another copy.
     pub short_since: Option<i64>,
+    /// The leader has seen all its files in the bucket. Only a hint: a cluster's backup may be older than the upload.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_saved: bool,
 }
 
 impl Image {
@@ -51,6 +54,7 @@ impl Image {
             receivers: BTreeSet::new(),
             targets: BTreeSet::new(),
             short_since: None,
+            is_saved: false,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Asks nodes whether their Docker has an image.
+//! Asks nodes whether their Docker has an image, and for its archive.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use barque_images::Reference;
 use barque_images::cached::Cached;
-use barque_proto::v1::FindImageRequest;
 use barque_proto::v1::cached_images_client::CachedImagesClient;
+use barque_proto::v1::{FindImageRequest, ImageBytes, SaveImageRequest};
 use barque_store::Snapshot;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
-use tonic::Code;
 use tonic::transport::Channel;
+use tonic::{Code, Streaming};
 use tracing::debug;
 
 use crate::agents::{Agent, NodeError};
@@ -63,6 +64,22 @@ pub async fn ask(master: &Shipping, node: String, image: &Reference) -> Response
     let result = timeout(FIND_TIMEOUT, call).await;
     let result = result.unwrap_or_else(|_| Err(NodeError::new(&node, Code::Unavailable, "the request timed out")));
     (node, result.inspect_err(|error| debug!(%image, %error, "looking for an image failed")))
+}
+
+/// Begins a `docker save`, and returns its first bytes.
+///
+/// It has a connection of its own: a slow reader would use up the flow-control window of a shared one.
+pub async fn save(
+    master: &Shipping,
+    node: &str,
+    copy: &Cached,
+) -> Result<(Agent, Streaming<ImageBytes>, Bytes), NodeError> {
+    let source = Agent::connect(&master.streams, node).await?;
+    let mut request = SaveImageRequest::default();
+    request.id.clone_from(&copy.id);
+    let mut archive = source.within(FIND_TIMEOUT, source.cached_images().save(request)).await?.into_inner();
+    let first = source.next_chunk(&mut archive).await?;
+    Ok((source, archive, first.ok_or_else(|| NodeError::new(node, Code::DataLoss, "its archive is empty"))?))
 }
 
 /// Responses by node and image. However many Pods wait for an image, a node is asked once in a few seconds.

@@ -11,6 +11,9 @@ use barque_tests::site::{KUBECTL, Site, assert_has};
 /// What is left of the bucket on `h4` in the end.
 const BUCKET: &str = "s3://vault/mirror --s3-endpoint http://10.0.0.4:9000 --s3-credentials-file s3.env";
 
+/// Nothing listens at its registry's port.
+const LOCAL_IMAGE: &str = "10.0.0.4:1/local:1";
+
 /// A Deployment with a claim of the same name at `/data`.
 fn application(name: &str, annotations: Value) -> [Value; 2] {
     let labels = json!({"app": name});
@@ -183,6 +186,18 @@ async fn passwords_follow_the_key_in_the_bucket(site: &Site) {
     assert_has(&drill, "default/files: ");
 }
 
+/// No other machine has these images, and no registry.
+async fn images_go_to_the_bucket(site: &Site) {
+    site.step("an image that is pinned by id, and a shipped one");
+    let service = json!({"image": LOCAL_IMAGE, "command": ["sleep", "9999"], "stop_grace_period": "1s"});
+    let project = json!({"name": "local", "services": {"pinned": service}});
+    let commit = format!("docker commit $(docker create {} true) {LOCAL_IMAGE}", docker::IMAGE);
+    site.sh("h1", &format!("{commit}; echo '{project}' >compose.yaml; barque apply -f compose.yaml")).await.ok();
+    site.until("h4", "find storage -path '*/_images/*' -name '*-end-*' | grep .").await;
+    let create = format!("{KUBECTL} -n local create deployment shipped --image \"$image\" -- sleep 9999");
+    site.sh("h1", &format!("image=$(barque image ship {LOCAL_IMAGE} -n local); {create}")).await.ok();
+}
+
 async fn has_its_data(site: &Site, host: &str) {
     site.until(host, &exec("files", "grep third /tmp/at-start")).await;
     site.until(host, &exec("db", "grep whole /tmp/at-start")).await;
@@ -214,6 +229,7 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
     site.sh("h1", "barque cluster status | grep 'default/db is not on its node h2, which is deleted'").await.ok();
     site.sh("h1", "barque volume abandon --node h2 --restore --yes").await.ok();
     has_its_data(&site, "h1").await;
+    images_go_to_the_bucket(&site).await;
     site.until("h1", "barque cluster backup now").await;
     let status = "barque cluster status | grep 'default/db: the restored file rows may not have been loaded'";
     site.sh("h1", status).await.ok();
@@ -230,6 +246,9 @@ async fn a_key_and_a_bucket_bring_the_data_back() {
         .ok();
     has_its_data(&site, "h3").await;
     site.sh("h3", &exec("files", "grep later /tmp/at-start")).await.ok();
+    for name in ["pinned", "shipped"] {
+        site.until("h3", &format!("{KUBECTL} -n local exec --pod-running-timeout=2s deploy/{name} -- true")).await;
+    }
 
     site.step("backups are deleted on request");
     site.refused("h3", "barque volume forget db", "pass --yes").await;

@@ -15,6 +15,7 @@ mod create;
 mod cron_jobs;
 mod custom;
 mod delete;
+mod departure;
 mod devices;
 mod escalation;
 mod execute;
@@ -48,6 +49,7 @@ mod tests;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_api::{Object, Registry, StatusError};
 use barque_runtime::forecast::Forecaster;
@@ -61,6 +63,7 @@ pub use bootstrap::{
 };
 pub use client::PipelineClient;
 pub use custom::{Converter, NoConverter, has_conversion_webhook, shown_locally};
+pub use departure::Departure;
 pub use escalation::check as check_escalation;
 pub use execute::{Written, is_stale_term, store_error};
 pub use failing_webhooks::FailingWebhook;
@@ -112,6 +115,7 @@ pub struct Pipeline {
     forecaster: OnceLock<Arc<dyn Forecaster>>,
     strict_releases: OnceLock<bool>,
     rollback_check: OnceLock<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
+    departure_check: OnceLock<fn(&Snapshot, &str, Timestamp) -> Departure>,
     measurements: OnceLock<Arc<dyn Measurements>>,
     reservations: Arc<Reservations>,
     /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
@@ -162,6 +166,7 @@ impl Pipeline {
             forecaster: OnceLock::new(),
             strict_releases: OnceLock::new(),
             rollback_check: OnceLock::new(),
+            departure_check: OnceLock::new(),
             measurements: OnceLock::new(),
             reservations,
             front: OnceLock::new(),

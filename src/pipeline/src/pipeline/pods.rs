@@ -167,7 +167,7 @@ impl Pipeline {
     /// allows.
     ///
     /// # Errors
-    /// 429 when the budget does not allow it; as [`Pipeline::delete`].
+    /// 429 when the budget does not allow it, or its node is handing images over; as [`Pipeline::delete`].
     pub async fn evict(
         &self,
         context: &RequestContext,
@@ -182,6 +182,7 @@ impl Pipeline {
             let mut eviction = eviction.clone();
             let admitted = self.admit_part(context, target, "eviction", snapshot, &mut eviction, notes, &settle)?;
             let record = snapshot.get(&target.key()).ok_or_else(|| target.not_found())?;
+            self.check_handover(context, snapshot, record)?;
             let (mut options, _) = wanted_deletion(&eviction)?;
             // A drain may hurry a unique Pod, but only a forced deletion does without its node's confirmation.
             if options.grace_period_seconds == Some(0) && may_be_unique(record.object()) {

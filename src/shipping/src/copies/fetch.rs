@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use barque_api::Object;
 use barque_api::validation::Fields as _;
+use barque_backup::S3Error;
 use barque_images::Reference;
 use barque_images::cached::Cached;
 use barque_images::keyring::PullSecret;
-use barque_proto::v1::{ImageBytes, SaveImageRequest, SuppliedCopy, SupplyRequest};
+use barque_process::errors::chain;
+use barque_proto::v1::{SuppliedCopy, SupplyRequest};
 use barque_store::Snapshot;
-use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status, Streaming};
-use tracing::info;
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::Status;
+use tracing::{info, warn};
 
 use super::Copies;
-use crate::agents::{Agent, NodeError};
+use crate::bucket::{self, BucketError, SavedPin};
 use crate::placement::few;
 use crate::search::{self, FIND_TIMEOUT};
 use crate::{Shipping, nodes, pods};
@@ -30,6 +31,7 @@ use crate::{Shipping, nodes, pods};
 const SOURCE_GRACE: Duration = Duration::from_millis(100);
 /// The same once one has the tag, of which another may have a better image.
 const TAG_GRACE: Duration = Duration::from_secs(1);
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const SEND_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_SOURCES: usize = 3;
 const MAX_SIBLINGS: usize = 16;
@@ -131,6 +133,15 @@ impl Copies {
         sources.truncate(MAX_SOURCES);
         Ok(sources)
     }
+
+    /// The bucket's copy of a pinned image, if the Pod may use it.
+    pub(super) async fn saved(&self, wanted: &Wanted) -> Option<SavedPin> {
+        let found = timeout(BUCKET_TIMEOUT, self.master.saved_pin(&wanted.image)).await;
+        let found = found.unwrap_or_else(|_| Err(S3Error::Timeout.into()));
+        let log =
+            |error: &BucketError| warn!(image = %wanted.image, error = %chain(error), "searching the bucket failed");
+        found.inspect_err(log).ok()?.filter(|saved| wanted.accepts(&saved.copy))
+    }
 }
 
 /// Sends the archive of the first source that yields any bytes.
@@ -143,7 +154,7 @@ pub async fn relay(
     let _slot = master.slots.take(&wanted.namespace).await;
     let mut failures = Vec::new();
     for (node, copy) in sources {
-        let (source, mut archive, first) = match save(&master, &node, &copy).await {
+        let (source, mut archive, first) = match search::save(&master, &node, &copy).await {
             Ok(opened) => opened,
             Err(error) => {
                 failures.push(error.to_string());
@@ -154,8 +165,7 @@ pub async fn relay(
         (message.node_name, message.json) = (node, serde_json::json!(copy).to_string());
         while let Some(data) = next {
             message.data = data;
-            let sent = sender.send_timeout(std::mem::take(&mut message), SEND_TIMEOUT).await;
-            sent.map_err(|_| Status::aborted("the node has stopped reading the copy"))?;
+            send(&sender, std::mem::take(&mut message)).await?;
             next = source.next_chunk(&mut archive).await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         info!(image = %wanted.image, from = %source.node, to = %wanted.node, "copied an image");
@@ -164,16 +174,28 @@ pub async fn relay(
     Err(Status::unavailable(format!("no node can send its copy: {}", failures.join("; "))))
 }
 
-/// Has a connection of its own: a slow reader would use up the flow-control window of a shared one.
-async fn save(
-    master: &Shipping,
-    node: &str,
-    copy: &Cached,
-) -> Result<(Agent, Streaming<ImageBytes>, Bytes), NodeError> {
-    let source = Agent::connect(&master.streams, node).await?;
-    let mut request = SaveImageRequest::default();
-    request.id.clone_from(&copy.id);
-    let mut archive = source.within(FIND_TIMEOUT, source.cached_images().save(request)).await?.into_inner();
-    let first = source.next_chunk(&mut archive).await?;
-    Ok((source, archive, first.ok_or_else(|| NodeError::new(node, Code::DataLoss, "its archive is empty"))?))
+/// Sends the archive that the bucket has.
+pub async fn relay_saved(
+    master: Arc<Shipping>,
+    wanted: Wanted,
+    saved: SavedPin,
+    sender: mpsc::Sender<SuppliedCopy>,
+) -> Result<(), Status> {
+    let _slot = master.slots.take(&wanted.namespace).await;
+    let mut message = SuppliedCopy::default();
+    (message.node_name, message.json) = ("bucket".to_owned(), serde_json::json!(saved.copy).to_string());
+    for number in 0..saved.stream.parts().unwrap_or(0) {
+        let part = saved.store.part(&saved.stream, number).await.map_err(|error| Status::unavailable(chain(&error)))?;
+        for data in bucket::chunks(part) {
+            message.data = data;
+            send(&sender, std::mem::take(&mut message)).await?;
+        }
+    }
+    info!(image = %wanted.image, to = %wanted.node, "copied an image from the bucket");
+    Ok(())
+}
+
+async fn send(sender: &mpsc::Sender<SuppliedCopy>, message: SuppliedCopy) -> Result<(), Status> {
+    let sent = sender.send_timeout(message, SEND_TIMEOUT).await;
+    sent.map_err(|_| Status::aborted("the node has stopped reading the copy"))
 }

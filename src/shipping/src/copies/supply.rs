@@ -120,12 +120,19 @@ impl ImageSupply for Supply {
         if image.is_id() || Name::is_claimed_by(&image) {
             return Err(Status::invalid_argument("ids and shipped images are not copied from Docker"));
         }
-        let _permit = acquire(&self.copies.node_searches).await.map_err(status)?;
+        let permit = acquire(&self.copies.node_searches).await.map_err(status)?;
         let (snapshot, entitling) = self.authorize(&request.node_name, &image, None).await?;
         let wanted = aside(|| Wanted::new(&snapshot, &request, image, &entitling));
-        let sources = self.copies.sources(&wanted).await?;
-        let master = Arc::clone(&self.copies.master);
-        Ok(respond(|sender| fetch::relay(master, wanted, sources, sender)))
+        let (sources, master) = (self.copies.sources(&wanted).await, Arc::clone(&self.copies.master));
+        // A slow bucket must not delay other nodes' searches.
+        drop(permit);
+        match sources {
+            Ok(sources) => Ok(respond(|sender| fetch::relay(master, wanted, sources, sender))),
+            Err(absent) => {
+                let saved = self.copies.saved(&wanted).await.ok_or(absent)?;
+                Ok(respond(|sender| fetch::relay_saved(master, wanted, saved, sender)))
+            }
+        }
     }
 }
 
@@ -176,6 +183,7 @@ async fn deliver(
 fn explained(master: &Shipping, name: &Name, mut error: StatusError) -> StatusError {
     let snapshot = master.pipeline.store().view().snapshot();
     if let Ok(record) = records::get(&snapshot, name)
+        && !record.as_ref().is_some_and(|image| image.is_saved)
         && let Some(loss) = Loss::of(record.as_ref(), &nodes::all(&snapshot))
     {
         error.message = loss.explain(name, record.as_ref());

@@ -19,7 +19,7 @@ use tracing::info;
 use crate::needs::{self, Need};
 use crate::nodes::{self, Runtime};
 use crate::records::{self, Image};
-use crate::{Shipping, WRITE_ATTEMPTS, contended, not_shipped, rights};
+use crate::{Shipping, WRITE_ATTEMPTS, contended, not_shipped, rights, saving};
 
 /// What gzip may add to a chunk that does not compress.
 const GZIP_OVERHEAD_BYTES: usize = CHUNK_BYTES / 4;
@@ -30,7 +30,8 @@ fn invalid(error: Invalid) -> StatusError {
     StatusError::bad_request(records::printable(&error.to_string()))
 }
 
-fn view(snapshot: &Snapshot, namespace: &str, images: &[Image]) -> ImageList {
+/// `uploads`: whether the leader puts images into the bucket.
+fn view(snapshot: &Snapshot, namespace: &str, images: &[Image], uploads: bool) -> ImageList {
     let nodes = nodes::all(snapshot);
     let needs = needs::of(snapshot, &images.iter().map(|image| image.name().namespace()).collect());
     let mut list = ImageList::default();
@@ -41,7 +42,11 @@ fn view(snapshot: &Snapshot, namespace: &str, images: &[Image]) -> ImageList {
         item.nodes = image.holders.iter().filter(|it| nodes.get(*it).is_some_and(|it| it.is_ready)).cloned().collect();
         item.used_by = needs.get(image.name()).map(Need::users).unwrap_or_default();
         list.items.push(item);
+        if uploads && !image.is_saved && !saving::sources(image, &nodes).is_empty() {
+            list.awaiting_backup.push(image.name().to_string());
+        }
     }
+    list.accepts_compressed = !nodes.values().any(|node| node.needs_plain_layers);
     list.used_bytes = records::used_bytes(images.iter().map(Image::contents));
     list.limit_bytes = barque_teams::limits::image_bytes(snapshot, namespace);
     let platforms = nodes.into_values().filter(|node| node.runtime == Runtime::Docker).map(|node| node.platform);
@@ -69,7 +74,8 @@ impl Shipping {
         let namespace = request.namespace.as_str();
         rights::may_list(&self.pipeline, user, namespace).await?;
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
-        Ok(aside(|| records::list(&snapshot, namespace).map(|images| view(&snapshot, namespace, &images)))?)
+        let uploads = self.uploads(&snapshot)?;
+        Ok(aside(|| records::list(&snapshot, namespace).map(|images| view(&snapshot, namespace, &images, uploads)))?)
     }
 
     pub(crate) async fn write_image(&self, user: &User, request: WriteImage) -> Result<Position, StatusError> {
@@ -109,7 +115,7 @@ impl Shipping {
         for _ in 0..WRITE_ATTEMPTS {
             let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
             let image = records::get(&snapshot, &name)?.filter(|image| !(request.incomplete && image.is_uploaded));
-            let list = aside(|| view(&snapshot, name.namespace(), image.as_slice()));
+            let list = aside(|| view(&snapshot, name.namespace(), image.as_slice(), false));
             let Some(image) = image else { return Ok(list) };
             if let Some(item) = list.items.iter().find(|item| !item.used_by.is_empty()) {
                 let why = format!("the image {name} is needed by {}", item.used_by.join(", "));

@@ -1,11 +1,14 @@
 //! `barque cluster backup list`, `backup now` and `recovery-key`: the backups that masters keep.
 
+use std::time::Duration;
+
 use barque_admin::backups::{BackupFile, BackupList};
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::messages::NewRecoveryKey;
+use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{
-    ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, ListOperations, RotateRecoveryKey, TakeBackup,
+    ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, ListImages, ListOperations, RotateRecoveryKey, TakeBackup,
 };
 use barque_backup::RecoveryKey;
 use barque_process::errln;
@@ -14,6 +17,8 @@ use serde_json::json;
 
 use crate::cmd::claim_backups as volumes;
 use crate::cmd::output::{Output, bytes, table};
+
+const IMAGES_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Why a command fails.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +29,8 @@ pub enum Error {
     Volumes(#[from] barque_operations::volume::VolumeError),
     #[error("the backup was written, but not uploaded: {0}")]
     Upload(String),
+    #[error("the backup was uploaded, but not all shipped images ({0} left); see `barque cluster status`")]
+    Images(usize),
     #[error("the new key cannot be printed, so the recovery key was not changed")]
     Unprinted,
     #[error("the printed key may not be in effect: `barque cluster recovery-key` prints the one that is")]
@@ -97,7 +104,29 @@ pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
     }
     taken.upload_error.map_or(Ok(()), |why| Err(Error::Upload(why)))?;
     listed?;
-    Ok(outcome?)
+    outcome?;
+    wait_for_images(remote).await
+}
+
+/// The leader uploads shipped images by itself. The backup restores without a node's help only once they are there.
+async fn wait_for_images(remote: &Remote) -> Result<(), Error> {
+    let mut pace = Pace::slow();
+    loop {
+        let count = match remote.call(ListImages::request(String::new())).await {
+            Err(CallError::TooOld { .. } | CallError::Refused { code: 403, .. }) => 0,
+            reply => reply?.body.awaiting_backup.len(),
+        };
+        if count == 0 {
+            return Ok(());
+        }
+        if pace.paused() >= IMAGES_TIMEOUT {
+            return Err(Error::Images(count));
+        }
+        if pace.paused().is_zero() {
+            errln!("Waiting for shipped images to reach the bucket ({count} left).");
+        }
+        pace.pause().await;
+    }
 }
 
 /// `barque cluster backup list`.

@@ -4,7 +4,7 @@ use barque_api::Reason;
 use barque_store::Store as _;
 use serde_json::{Value, json};
 
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, RequestContext};
+use crate::pipeline::{DeleteOptions, Departure, Door, Patch, PatchType, RequestContext};
 use crate::testing::{Cluster, deployment, parse, pod};
 
 async fn bind(cluster: &Cluster, name: &str, node: &str) -> Result<(), barque_api::StatusError> {
@@ -191,6 +191,35 @@ async fn evictions_are_charged_to_the_budget() {
     assert_eq!(error.causes[0].reason, "DisruptionBudget");
     assert_eq!(error.causes[0].message, "The disruption budget pdb does not allow evicting pods currently");
     assert!(cluster.find("pods", "default", "b").expect("there")["metadata"].get("deletionTimestamp").is_none());
+}
+
+#[tokio::test]
+async fn a_node_with_a_last_copy_warns_and_holds_its_drain() {
+    let cluster = Cluster::start().await;
+    let context = Cluster::context();
+    cluster
+        .pipeline
+        .check_departures_with(|_, node, _| Departure { warning: Some(node.into()), is_handing_over: true });
+    for name in ["a", "b"] {
+        cluster.create("pods", pod(name)).await.expect("created");
+        bind(&cluster, name, "n1").await.expect("bound");
+    }
+    let evict = async |name: &str| {
+        let eviction = parse(json!({"metadata": {"name": name}}));
+        cluster.pipeline.evict(&context, &cluster.target("pods", "default", name), eviction).await
+    };
+    let target = cluster.target("nodes", "", "n1");
+    let node = parse(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}));
+    cluster.pipeline.create(&context, &target, node).await.expect("created");
+    evict("a").await.expect("the node is not cordoned");
+
+    let cordon = Patch { kind: PatchType::Merge, body: json!({"spec": {"unschedulable": true}}) };
+    let cordoned = cluster.pipeline.patch(&context, &target, Door::Main, &cordon).await.expect("cordoned");
+    assert_eq!(cordoned.warnings, ["n1"]);
+    let error = evict("b").await.expect_err("it waits");
+    assert_eq!((error.code(), error.retry_after_seconds), (429, Some(5)));
+    let deleted = cluster.pipeline.delete(&context, &target, &DeleteOptions::default()).await.expect("deleted");
+    assert_eq!(deleted.warnings, ["n1"]);
 }
 
 #[tokio::test]

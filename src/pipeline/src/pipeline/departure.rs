@@ -1,0 +1,67 @@
+//! What a node takes with it when it is drained or deleted. Another crate knows that; this tells the client.
+
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::{Object, Reason, StatusError};
+use barque_store::{Record, Snapshot};
+use serde_json::Value;
+
+use super::{AdmissionRequest, Operation, Pipeline, RequestContext};
+
+const UNSCHEDULABLE: &[&str] = &["spec", "unschedulable"];
+const RETRY_AFTER_SECONDS: u32 = 5;
+
+/// What would be lost with a node.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Departure {
+    /// For whoever cordons or deletes it.
+    pub warning: Option<String>,
+    /// It is being copied to another node, so evictions should wait. This must end by itself.
+    pub is_handing_over: bool,
+}
+
+impl Pipeline {
+    /// Lets `check` judge the node of a name when it is cordoned, drained or deleted. Only the first call counts.
+    pub fn check_departures_with(&self, check: fn(&Snapshot, &str, Timestamp) -> Departure) {
+        self.departure_check.get_or_init(|| check);
+    }
+
+    fn departure(&self, snapshot: &Snapshot, node: &str) -> Departure {
+        self.departure_check.get().map(|check| check(snapshot, node, self.world.now())).unwrap_or_default()
+    }
+
+    /// Never a refusal: the machine may be gone already.
+    pub(super) fn warn_of_departure(&self, request: &AdmissionRequest<'_>, object: &Object) {
+        if &*request.target.resource.storage != "nodes" || !request.subresource.is_empty() {
+            return;
+        }
+        let is_cordoned = |node: &Object| node.get(UNSCHEDULABLE) == Some(&Value::Bool(true));
+        let leaves = match request.operation {
+            Operation::Delete => true,
+            Operation::Update => is_cordoned(object) && !request.old.is_some_and(is_cordoned),
+            Operation::Create | Operation::Connect => false,
+        };
+        if leaves && let Some(warning) = self.departure(request.snapshot, object.name()).warning {
+            request.notes.warn(warning);
+        }
+    }
+
+    /// Makes a drain wait. The message names no image, because a team may evict its own Pods.
+    pub(super) fn check_handover(
+        &self,
+        context: &RequestContext,
+        snapshot: &Snapshot,
+        pod: &Record,
+    ) -> Result<(), StatusError> {
+        let name = pod.object().text(&["spec", "nodeName"]);
+        let unschedulable = snapshot.find("nodes", "", name).and_then(|node| node.field(UNSCHEDULABLE));
+        let is_drained = unschedulable == Some(Value::Bool(true)) && !context.dry_run && !pod.object().is_terminating();
+        if !is_drained || !self.departure(snapshot, name).is_handing_over {
+            return Ok(());
+        }
+        let why = format!("node {name} is still copying shipped images to another node");
+        let mut error = StatusError::new(Reason::TooManyRequests, why);
+        error.retry_after_seconds = Some(RETRY_AFTER_SECONDS);
+        Err(error)
+    }
+}
