@@ -34,6 +34,7 @@ const WORKLOAD_FAULTS: &[&str] = &[
     "NodeTainted",
     "NodeUnfit",
     "OperationUnfinished",
+    "PinUnavailable",
     "PodNetworkFault",
     "PodsCannotStart",
     "PodsNotReplaced",

@@ -23,6 +23,8 @@ pub enum Kind {
     Refused,
     OutOfMemory,
     Crash,
+    /// The image, which `barque apply` has pinned.
+    Pin(String),
     Image,
     Config,
     Unschedulable,
@@ -35,7 +37,7 @@ impl Kind {
     /// What the workloads with this cause share, if it lies with the cluster.
     pub fn shared_subject(&self) -> Option<&str> {
         match self {
-            Self::Node(_, name) | Self::Webhook(name) | Self::Volume(name) => Some(name),
+            Self::Node(_, name) | Self::Webhook(name) | Self::Volume(name) | Self::Pin(name) => Some(name),
             Self::Capacity => Some(""),
             _ => None,
         }
@@ -45,17 +47,30 @@ impl Kind {
         match self {
             Self::Node(code, _) => (*code, "see `kubectl describe node`"),
             Self::Webhook(_) => ("WebhookFailing", "repair the webhook's server, or delete its configuration"),
-            Self::Volume(_) => ("VolumeUnavailable", "see `kubectl describe pod` and `kubectl describe pvc`"),
+            Self::Volume(_) => (
+                "VolumeUnavailable",
+                "see `kubectl describe pod POD -n NAMESPACE` and `kubectl describe pvc -n NAMESPACE`",
+            ),
             Self::Capacity => ("NoCapacity", "add a node, or lower the Pods' requests or replicas"),
             Self::Refused => ("PodsRefused", "change the Pod template, or the quota or policy that refuses it"),
             Self::OutOfMemory => ("OutOfMemory", "raise the container's memory limit, or make it use less"),
-            Self::Crash => ("CrashLoop", "see `kubectl logs --previous`"),
+            Self::Crash => ("CrashLoop", "see `kubectl logs --previous POD -n NAMESPACE`"),
+            Self::Pin(_) => (
+                "PinUnavailable",
+                "load or push that image again, and check its pull secrets; or delete the Nodes that are gone and \
+                 apply the project again, which pins the image that nodes have under its tag",
+            ),
             Self::Image => ("ImageUnavailable", "check the image's name, its registry and the pull secrets"),
             Self::Config => ("PodMisconfigured", "create what is missing, or correct the Pod template"),
             Self::Unschedulable => ("Unschedulable", "check the Pods' requests, selectors and affinities"),
-            Self::Drain => ("WaitingForNode", "run `kubectl uncordon` when the maintenance is over"),
-            Self::Probe => ("NotReady", "see the probes in `kubectl describe pod`, and `kubectl logs`"),
-            Self::Unknown => ("ReplicasMissing", "see `kubectl describe` of the workload and its Pods"),
+            Self::Drain => ("WaitingForNode", "run `kubectl uncordon NODE` when the maintenance is over"),
+            Self::Probe => (
+                "NotReady",
+                "see the probes in `kubectl describe pod POD -n NAMESPACE`, and `kubectl logs POD -n NAMESPACE`",
+            ),
+            Self::Unknown => {
+                ("ReplicasMissing", "see `kubectl describe KIND NAME -n NAMESPACE` for the workload and its Pods")
+            }
         }
     }
 

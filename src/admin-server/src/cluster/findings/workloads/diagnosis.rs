@@ -9,6 +9,7 @@ use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::legacy::kubernetes::failed_webhook;
+use barque_api::manifest::PINNED;
 use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
 use barque_scheduler::ClusterState;
@@ -54,7 +55,8 @@ impl<'a> Diagnosis<'a> {
     /// `None` while no cause has outlasted its grace, or if the Pods are meant not to run.
     pub fn of(&self, workload: &Workload<'_>) -> Option<Cause> {
         let (active, ended) = workload.pods.split_at(workload.pods.partition_point(Replica::is_active));
-        let mut causes: Vec<Cause> = active.iter().take(MAX_PODS).filter_map(|pod| self.of_pod(pod)).collect();
+        let of_pod = |pod: &Replica<'_>| Some(blame_pin(self.of_pod(pod)?, workload, pod));
+        let mut causes: Vec<Cause> = active.iter().take(MAX_PODS).filter_map(of_pod).collect();
         // A predecessor holds its resources and volumes until it has stopped.
         if ended.iter().any(Replica::is_terminating) {
             for cause in causes.iter_mut().filter(|it| matches!(it.kind, Kind::Capacity | Kind::Volume(_))) {
@@ -71,7 +73,8 @@ impl<'a> Diagnosis<'a> {
         }
         causes.retain(|it| has_lasted(self.now, it.since, it.grace));
         // If a Pod fails on a working node, no repair of another node brings the workload back.
-        let is_own = |it: &Cause| matches!(it.kind, Kind::OutOfMemory | Kind::Crash | Kind::Image | Kind::Config);
+        let is_own =
+            |it: &Cause| matches!(it.kind, Kind::OutOfMemory | Kind::Crash | Kind::Pin(_) | Kind::Image | Kind::Config);
         causes.into_iter().min_by_key(|it| (!(workload.is_down() && is_own(it)), it.kind.clone()))
     }
 
@@ -189,6 +192,22 @@ impl<'a> Diagnosis<'a> {
             .max_by_key(|it| it.revision())?;
         (!has_lasted(self.now, newest.text(&["lastTimestamp"]).parse().ok(), EVENT_LIFETIME)).then_some(&**newest)
     }
+}
+
+/// Barque has chosen a pin, so the application is not to blame if nothing supplies it. A user's own digest is.
+fn blame_pin(cause: Cause, workload: &Workload<'_>, pod: &Replica<'_>) -> Cause {
+    if cause.kind != Kind::Image || workload.record.text(&["metadata", "annotations", PINNED]) != "true" {
+        return cause;
+    }
+    let [spec, status] = ["spec", "status"].map(|part| pod.record.field(&[part]).unwrap_or_default());
+    let mut statuses = status.list("initContainerStatuses").iter().chain(status.list("containerStatuses"));
+    let stuck = statuses.find(|it| Stuck::of_container(it).is_some_and(Stuck::is_image)).map(|it| it.text("name"));
+    let mut containers = spec.list("initContainers").iter().chain(spec.list("containers"));
+    let image = containers.find(|it| Some(it.text("name")) == stuck).map_or("", |it| it.text("image"));
+    let Some((name, digest)) = image.split_once("@sha256:") else { return cause };
+    let short = format!("{name}@{digest:.12}");
+    let detail = format!("no node or registry supplies the pinned image {short}: {}", cause.detail);
+    Kind::Pin(short).because(detail).began(cause.since)
 }
 
 /// Without an active Pod to date it, it counts from the last change of the workload or of an ended Pod.

@@ -135,6 +135,28 @@ fn a_cause_is_reported_after_its_grace() {
 }
 
 #[test]
+fn a_pin_that_nothing_supplies_is_the_clusters_finding() {
+    let by_digest = format!("web:1@sha256:{}", "a".repeat(64));
+    for (image, is_pinned, expected) in [
+        (by_digest.as_str(), "true", "PinUnavailable|"),
+        (by_digest.as_str(), "false", "|ImageUnavailable"),
+        ("web:1", "true", "|ImageUnavailable"),
+    ] {
+        let (mut cluster, mut pod) = (Cluster::new(), waiting("ImagePullBackOff"));
+        pod["spec"]["containers"][0]["image"] = json!(image);
+        cluster.app("shop/web", pod);
+        let metadata = json!({"annotations": {"barque.dev/pinned-images": is_pinned}});
+        let workload = json!({"metadata": metadata, "spec": {"replicas": 1}, "status": {"replicas": 1}});
+        cluster.put("deployments.apps", "shop/web", workload);
+        cluster.check(29, "|");
+        for finding in cluster.check(30, expected).findings {
+            assert!(finding.problem.contains("web:1@aaaaaaaaaaaa: "), "{finding:?}");
+            assert_eq!(finding.severity, Severity::Critical);
+        }
+    }
+}
+
+#[test]
 fn a_crash_loop_outlasts_a_moment_of_readiness() {
     let (mut cluster, mut pod) = (Cluster::new(), bound("True", json!({"running": {}})));
     let end = json!({"exitCode": 137, "reason": "OOMKilled", "startedAt": START, "finishedAt": START});
