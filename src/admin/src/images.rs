@@ -35,7 +35,7 @@ pub struct NewImage {
     pub source_id: String,
     /// How to ship it again, for a person: `barque apply in the project shop`. One short line, without secrets.
     pub command: String,
-    /// Nodes that have failed to take it during this command, and are tried last. It is not stored.
+    /// Nodes that have failed to take it during this command, and are tried last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoid: Vec<String>,
 }

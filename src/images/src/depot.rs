@@ -1,4 +1,4 @@
-//! A node's files of shipped images (RFD 0027).
+//! A node's files of shipped images (RFDs 0027 and 0031).
 //!
 //! The disk is the only record, so nothing is recovered after a restart. One lock orders all changes of index
 //! files and the deletion of unused files. Each upload has a lock of its own, and readers take none.
@@ -26,7 +26,7 @@ use self::directory::{Directory, Index, Stage};
 use self::error::if_found;
 pub use self::error::{DepotError, Space};
 use crate::saved::format::{self, Reader};
-use crate::shipped::{CHUNK_BYTES, Contents, Digest, Invalid, Name};
+use crate::shipped::{Blob, CHUNK_BYTES, Contents, Digest, Invalid, Name};
 
 /// How long after its last request an upload keeps its claim on disk space.
 const ACTIVE: Duration = Duration::from_mins(2);
@@ -108,7 +108,7 @@ impl Depot {
                 space.check(state.promised(name, &missing)?)?;
             }
             if known.as_ref().is_none_or(|index| index.contents != contents) {
-                directory.save(&Index { stage: Stage::Prepared, contents })?;
+                directory.save(&Index::new(contents))?;
                 if known.is_some() {
                     sweep(directory, &mut uploads)?;
                 }
@@ -170,16 +170,40 @@ impl Depot {
     /// An archive for `docker load`, if the image is [whole](Self::whole). The reader blocks.
     /// It fails at a corrupt file, and deletes it.
     pub async fn archive(&self, name: &Name) -> Result<Option<Box<dyn Read + Send>>, DepotError> {
-        let Some(contents) = self.whole(name).await? else { return Ok(None) };
+        self.archive_above(name, 0).await
+    }
+
+    /// As [`Self::archive`], without the files of the lowest layers, which Docker must have.
+    pub(crate) async fn archive_above(&self, name: &Name, skip: usize) -> Result<Option<Reader>, DepotError> {
         self.with(name, move |_, directory, name| {
-            let files = directory.files(&contents);
+            let Some(index) = directory.complete(name, Stage::Checked)? else { return Ok(None) };
+            let mut upper = index.contents.clone();
+            upper.layers.drain(..skip.min(index.contents.layers.len()));
+            let files = directory.files(&upper);
             let mut opened = Vec::new();
             for file in &files {
                 let Some(reader) = file.open()? else { return Ok(None) };
                 opened.push((&file.digest, file.size, Box::new(reader) as Reader));
             }
-            let layers: Vec<Digest> = contents.layers.iter().map(|layer| layer.digest.clone()).collect();
-            Ok(Some(format::archive(Some(&name.to_string()), &contents.config.digest, &layers, opened)?))
+            Ok(Some(format::layout(&index.contents, index.unpacked(), opened)?))
+        })
+        .await
+    }
+
+    /// The namespace's other images that begin with the same layers, each with their number, the largest first.
+    pub(crate) async fn bases(&self, name: &Name) -> Result<Vec<(Name, usize)>, DepotError> {
+        self.with(name, |_, directory, name| match directory.index(name)? {
+            Some(index) => Ok(directory.bases(&index.contents)?),
+            None => Ok(Vec::new()),
+        })
+        .await
+    }
+
+    /// The layers of a checked image as they are without compression.
+    pub async fn unpacked(&self, name: &Name) -> Result<Vec<Blob>, DepotError> {
+        self.with(name, |_, directory, name| {
+            let index = directory.index(name)?.ok_or_else(|| DepotError::Missing(name.clone()))?;
+            Ok(index.unpacked().to_vec())
         })
         .await
     }
@@ -253,16 +277,19 @@ impl Depot {
 
     async fn advance(&self, name: &Name, stage: Stage) -> Result<Contents, DepotError> {
         self.with(name, move |state, directory, name| {
-            let _uploads = lock(&state.uploads)?;
-            let index = directory.complete(name, Stage::Prepared)?;
-            let mut index = index.ok_or_else(|| DepotError::Missing(name.clone()))?;
+            let missing = || DepotError::Missing(name.clone());
+            let contents = directory.complete(name, Stage::Prepared)?.ok_or_else(missing)?.contents;
             state.touch(name);
-            directory.check_config(&index.contents)?;
+            // This may take long, so other uploads go on meanwhile.
+            let unpacked = directory.check_layers(&contents)?;
+            let _uploads = lock(&state.uploads)?;
+            let index = directory.complete(name, Stage::Prepared)?.filter(|index| index.contents == contents);
+            let mut index = index.ok_or_else(missing)?;
             if stage == Stage::Committed {
                 directory.sync()?;
             }
             if index.stage < stage {
-                index.stage = stage;
+                index.advance(stage, unpacked);
                 directory.save(&index)?;
             }
             Ok(index.contents)

@@ -176,6 +176,11 @@ impl Manager {
         self.puller.load_shipped(name).await.map(|image| self.lease(&image.id))
     }
 
+    /// How many of a shipped image's lowest layers [`Self::load_shipped`] would leave out, because the engine has them.
+    pub async fn shared_layers(&self, name: &Name) -> usize {
+        self.puller.shared_layers(name).await
+    }
+
     /// Asks the registry for a name's digest, with these logins and then the node's.
     pub async fn resolve(&self, name: &Reference, logins: Vec<Credentials>) -> Result<String, Error> {
         let secrets: Vec<_> =

@@ -158,7 +158,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// A configuration or an uncompressed layer.
+/// A configuration, or a layer that is plain or compressed with gzip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Blob {

@@ -17,7 +17,7 @@ use barque_proto::v1::{
     ImageBytes, MissingFiles, ShippedChunk, ShippedCommit, ShippedContents, ShippedDone, ShippedList,
     ShippedListRequest, ShippedName, ShippedPosition, ShippedState,
 };
-use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions};
+use bollard::query_parameters::RemoveImageOptions;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
@@ -36,8 +36,6 @@ const EXPIRY_PERIOD: Duration = Duration::from_hours(1);
 const FIRST_SCRUB: Duration = Duration::from_hours(1);
 const SCRUB_PERIOD: Duration = Duration::from_hours(24);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many of Docker's images are searched for common layers when the disk is tight.
-const MAX_COMPARED: usize = 64;
 /// Docker reports the cause of a failed load only in words.
 const FULL_DISK: &[&str] = &["no space left", "disk quota exceeded"];
 const NODE_FAULTS: &[&str] = &[
@@ -139,23 +137,13 @@ impl Service {
 
     /// Claims room for a load on Docker's disk.
     async fn reserve(&self, contents: &Contents) -> Result<(), Status> {
-        let (engine, space) = (&self.runtime.shared.engine, self.space(Signal::ImageFs).await?);
-        let claim = |needed: u64| {
-            let mut loads = self.loads.lock();
-            loads.insert(contents.name.clone(), needed);
-            space.check(loads.values().sum())
-        };
-        let mut needed = room::for_load(contents, &[]);
-        if claim(needed).is_err() {
-            let images = engine.docker.list_images(None::<ListImagesOptions>).await.map_err(unavailable)?;
-            for image in images.into_iter().take(MAX_COMPARED) {
-                // An image that cannot be inspected saves nothing.
-                if let Ok(details) = engine.image_details(&image.id).await {
-                    needed = needed.min(room::for_load(contents, &details.layers));
-                }
-            }
-        }
-        claim(needed).map_err(|error| Status::resource_exhausted(format!("Docker cannot load the image: {error}")))
+        let space = self.space(Signal::ImageFs).await?;
+        let unpacked = self.depot().unpacked(&contents.name).await.map_err(failed)?;
+        let shared = self.runtime.shared.images.shared_layers(&contents.name).await;
+        let mut loads = self.loads.lock();
+        loads.insert(contents.name.clone(), room::for_load(contents, &unpacked, shared));
+        let checked = space.check(loads.values().sum());
+        checked.map_err(|error| Status::resource_exhausted(format!("Docker cannot load the image: {error}")))
     }
 
     /// Fails while a Pod that runs here, or may yet, names the image.

@@ -1,17 +1,19 @@
 //! One layer or configuration on disk. All calls block.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Read, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use flate2::read::MultiGzDecoder;
 use sha2::{Digest as _, Sha256};
 
 use super::error::{DepotError, Space, if_found};
-use crate::shipped::{CHUNK_BYTES, Digest, Invalid};
+use crate::shipped::{Blob, CHUNK_BYTES, Digest, Invalid};
 
 /// An upload is synced this often, so that its last chunk does not wait for gigabytes.
 const SYNC_BYTES: u64 = 64 << 20;
+const GZIP_ERRORS: [ErrorKind; 3] = [ErrorKind::InvalidInput, ErrorKind::InvalidData, ErrorKind::UnexpectedEof];
 
 /// The file `DIGEST-SIZE`, which is `DIGEST-SIZE.part` until it is checked and synced. With the size in
 /// the name, a false claim cannot touch the real file, and a truncated file is not taken for a false claim.
@@ -116,7 +118,7 @@ fn length(path: &Path) -> io::Result<Option<u64>> {
     Ok(if_found(path.metadata())?.map(|metadata| metadata.len()))
 }
 
-fn rehash(file: &File) -> io::Result<Hashed> {
+fn rehash(file: impl Read) -> io::Result<Hashed> {
     let (mut reader, mut hashed) = (BufReader::with_capacity(CHUNK_BYTES, file), Hashed::default());
     while !reader.fill_buf()?.is_empty() {
         let count = reader.buffer().len();
@@ -131,6 +133,23 @@ pub struct Verified {
     file: File,
     blob: BlobFile,
     hashed: Hashed,
+}
+
+impl Verified {
+    /// The digest and size of what it decompresses to, which may have `limit` bytes. `None` if it is not gzip.
+    pub fn unpack(mut self, limit: u64) -> Result<Option<Blob>, DepotError> {
+        let hashed = rehash(MultiGzDecoder::new(&mut self).take(limit.saturating_add(1)));
+        match hashed {
+            Ok(hashed) if hashed.length > limit => Err(Invalid::Contents("it is too large when unpacked").into()),
+            Ok(hashed) => Ok(Some(Blob::new(hashed.digest(), hashed.length))),
+            Err(error) if GZIP_ERRORS.contains(&error.kind()) => {
+                // Only its end shows whether the disk is at fault, and not the sender.
+                io::copy(&mut self, &mut io::sink())?;
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
 }
 
 impl Read for Verified {

@@ -1,5 +1,6 @@
 //! A namespace's directory: the files of its images, and an index file `REPOSITORY:TAG.json` for each. All calls block.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _};
@@ -12,7 +13,12 @@ use serde::{Deserialize, Serialize};
 use super::blob::BlobFile;
 use super::error::{DepotError, if_found};
 use crate::saved::format::Config;
-use crate::shipped::{Contents, Digest, Invalid, Name, REGISTRY};
+use crate::shipped::{Blob, Contents, Digest, Invalid, Name, REGISTRY};
+
+/// An image's compressed layers may unpack to this, or to [`MAX_RATIO`] times its size.
+const MAX_UNPACKED_BYTES: u64 = 16 << 30;
+const MAX_RATIO: u64 = 20;
+const MAX_BASES: usize = 64;
 
 /// How far an image has come. It never goes back, even if files get lost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,6 +34,26 @@ pub enum Stage {
 pub struct Index {
     pub stage: Stage,
     pub contents: Contents,
+    /// Each layer without its compression, once it is checked. Empty if all are plain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unpacked: Vec<Blob>,
+}
+
+impl Index {
+    pub fn new(contents: Contents) -> Self {
+        Self { stage: Stage::Prepared, contents, unpacked: Vec::new() }
+    }
+
+    /// Records the result of [`Directory::check_layers`].
+    pub fn advance(&mut self, stage: Stage, unpacked: Vec<Blob>) {
+        self.stage = stage;
+        self.unpacked = if unpacked == self.contents.layers { Vec::new() } else { unpacked };
+    }
+
+    /// The diff id and the plain size of each layer.
+    pub fn unpacked(&self) -> &[Blob] {
+        if self.unpacked.len() == self.contents.layers.len() { &self.unpacked } else { &self.contents.layers }
+    }
 }
 
 pub struct Directory {
@@ -118,19 +144,64 @@ impl Directory {
         Ok(())
     }
 
-    /// Compares a claim with the image's configuration.
-    pub fn check_config(&self, contents: &Contents) -> Result<(), DepotError> {
-        let file = BlobFile::new(&self.path, &contents.config.digest, contents.config.size);
+    /// The other checked images that begin with the same files, each with their number, the largest first.
+    ///
+    /// Equal diff ids are not enough: the containerd image store needs the very file that a manifest names.
+    pub fn bases(&self, contents: &Contents) -> io::Result<Vec<(Name, usize)>> {
+        let mut bases = Vec::new();
+        for Index { contents: other, .. } in self.checked()? {
+            let shared = other.layers.iter().zip(&contents.layers).take_while(|(theirs, own)| theirs == own).count();
+            if shared > 0 && other.name != contents.name {
+                bases.push((other.name, shared));
+            }
+        }
+        bases.sort_by_key(|(_, shared)| Reverse(*shared));
+        bases.truncate(MAX_BASES);
+        Ok(bases)
+    }
+
+    fn checked(&self) -> io::Result<Vec<Index>> {
+        let mut all = Vec::new();
+        for name in self.images()? {
+            all.extend(self.index(&name)?.filter(|index| index.stage >= Stage::Checked));
+        }
+        Ok(all)
+    }
+
+    /// Compares a claim with the image's configuration, and returns its layers as they are without compression.
+    /// It reads only the compressed layers that no checked image of this namespace has.
+    pub fn check_layers(&self, contents: &Contents) -> Result<Vec<Blob>, DepotError> {
+        let open = |blob: &Blob| {
+            let file = BlobFile::new(&self.path, &blob.digest, blob.size).open()?;
+            file.ok_or_else(|| DepotError::Missing(contents.name.clone()))
+        };
         let mut json = Vec::new();
-        file.open()?.ok_or_else(|| DepotError::Missing(contents.name.clone()))?.read_to_end(&mut json)?;
+        open(&contents.config)?.read_to_end(&mut json)?;
         let config = Config::parse(&json).map_err(DepotError::Config)?;
         if config.platform != contents.platform {
             return Err(Invalid::Contents("its configuration names another platform").into());
         }
-        if !config.layers.iter().eq(contents.layers.iter().map(|layer| &layer.digest)) {
-            return Err(Invalid::Contents("its configuration lists other layers").into());
+        let other_layers = || DepotError::from(Invalid::Contents("its configuration lists other layers"));
+        if config.layers.len() != contents.layers.len() {
+            return Err(other_layers());
         }
-        Ok(())
+        let (checked, mut unpacked) = (self.checked()?, Vec::new());
+        let mut budget = MAX_UNPACKED_BYTES.max(contents.size().saturating_mul(MAX_RATIO));
+        for (layer, diff_id) in contents.layers.iter().zip(&config.layers) {
+            let mut pairs = checked.iter().flat_map(|index| index.contents.layers.iter().zip(index.unpacked()));
+            let plain = if layer.digest == *diff_id {
+                layer.clone()
+            } else if let Some((_, known)) = pairs.find(|(file, plain)| *file == layer && plain.digest == *diff_id) {
+                known.clone()
+            } else {
+                let plain = open(layer)?.unpack(budget)?.filter(|plain| plain.digest == *diff_id);
+                let plain = plain.ok_or_else(other_layers)?;
+                budget -= plain.size;
+                plain
+            };
+            unpacked.push(plain);
+        }
+        Ok(unpacked)
     }
 
     /// Deletes the files that no index names, except those that are being written. An index that cannot be decoded

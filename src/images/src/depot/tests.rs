@@ -5,6 +5,8 @@ mod format_tests;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
+use sha2::{Digest as _, Sha256};
+
 use super::*;
 use crate::saved::tests::{blob, bytes, config, gzip, open};
 
@@ -46,6 +48,18 @@ async fn ship(depot: &Depot, layers: &[&str]) -> Name {
     upload(depot, &contents, layers).await;
     depot.commit(&contents.name).await.unwrap();
     contents.name
+}
+
+/// Uploads these files as the layers of an image, and returns how many files the depot asked for.
+async fn upload_as(depot: &Depot, namespace: &str, layers: &[&str], files: &[&[u8]]) -> (Name, usize) {
+    let describe = |file: &[u8]| Blob::new(Digest::of(Sha256::new_with_prefix(file)), file.len() as u64);
+    let contents = Contents { layers: files.iter().copied().map(describe).collect(), ..image(namespace, layers) };
+    let (json, missing) = (config(layers), prepare(depot, &contents).await.unwrap());
+    for (digest, _) in &missing {
+        let file = files.iter().copied().find(|file| describe(file).digest == *digest).unwrap_or(json.as_bytes());
+        depot.write(&contents.name, digest.clone(), 0, file.to_vec(), false, Space::UNLIMITED).await.unwrap();
+    }
+    (contents.name, missing.len())
 }
 
 async fn listed(depot: &Depot) -> Vec<bool> {
@@ -103,6 +117,43 @@ async fn false_claims_gain_nothing_and_damage_nothing() {
         assert!(matches!(depot.commit(&claim.name).await, Err(DepotError::Invalid(_))));
     }
     depot.verify(&name).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_compressed_layer_must_unpack_to_the_one_in_the_configuration() {
+    let ((_dir, depot), packed) = (new_depot(), gzip(b"base"));
+    let (name, _) = upload_as(&depot, "shop", &["base", "top"], &[&packed, b"top"]).await;
+    depot.commit(&name).await.unwrap();
+    assert_eq!(depot.unpacked(&name).await.unwrap(), ["base", "top"].map(blob));
+    let archive = bytes(depot.archive(&name).await.unwrap().unwrap());
+    assert_eq!(bytes(open(&archive).unwrap().read(&blob("base").digest).unwrap()), b"base");
+    assert_eq!(String::from_utf8_lossy(&archive).matches("layer.v1.tar+gzip").count(), 1);
+
+    for (layer, file) in [("other", &packed[..]), ("base", &packed[..packed.len() - 1]), ("plain", &b"no gzip"[..])] {
+        let (name, _) = upload_as(&depot, "shop", &[layer], &[file]).await;
+        assert!(matches!(depot.commit(&name).await, Err(DepotError::Invalid(_))), "{layer}");
+    }
+    for (namespace, expected) in [("shop", 2), ("other", 3)] {
+        let (name, sent) = upload_as(&depot, namespace, &["base", "next"], &[&packed, b"next"]).await;
+        assert_eq!(sent, expected, "{namespace}");
+        depot.commit(&name).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_thin_archive_lacks_only_the_files_that_a_base_begins_with() {
+    let (_dir, depot) = new_depot();
+    let plain = ship(&depot, &["a", "b", "old"]).await;
+    let (packed, _) = upload_as(&depot, "shop", &["a", "b", "c"], &[b"a", &gzip(b"b"), b"c"]).await;
+    depot.commit(&packed).await.unwrap();
+    ship(&depot, &["other", "b"]).await;
+    let name = ship(&depot, &["a", "b", "c", "a"]).await;
+    assert_eq!(depot.bases(&name).await.unwrap(), [(plain, 2), (packed, 1)]);
+
+    let mut archive = tar::Archive::new(depot.archive_above(&name, 2).await.unwrap().unwrap());
+    let paths: Vec<PathBuf> = archive.entries().unwrap().map(|it| it.unwrap().path().unwrap().into_owned()).collect();
+    let has = |layer: &str| paths.contains(&Path::new("blobs/sha256").join(blob(layer).digest.as_str()));
+    assert_eq!(["a", "b", "c"].map(has), [true, false, true]);
 }
 
 #[test]

@@ -72,10 +72,32 @@ impl Puller {
             return Ok(image);
         }
         let _slot = self.shipped_slots.acquire().await;
-        let archive = self.depot.archive(name).await.map_err(failed)?.ok_or_else(|| failed(Unusable::Incomplete))?;
+        let skip = self.shared_layers(name).await;
+        let archive = self.archive(name, skip).await?;
         self.begin(&reference, true).await?;
-        let image = self.load(archive).await?;
+        let image = match self.load(archive).await {
+            // The base may have been removed since.
+            Err(error) if skip > 0 => {
+                tracing::warn!(image = %name, %error, "loading the image again with all its layers");
+                self.load(self.archive(name, 0).await?).await?
+            }
+            loaded => loaded?,
+        };
         self.finish(&reference, image, Origin::Unknown, true).await
+    }
+
+    /// How many of the lowest layers the engine has from another shipped image. What cannot be examined shares none.
+    pub async fn shared_layers(&self, name: &Name) -> usize {
+        for (base, shared) in self.depot.bases(name).await.unwrap_or_default() {
+            if matches!(self.engine.inspect(&base.to_string()).await, Ok(Some(_))) {
+                return shared;
+            }
+        }
+        0
+    }
+
+    async fn archive(&self, name: &Name, skip: usize) -> Result<Box<dyn Read + Send>, Error> {
+        self.depot.archive_above(name, skip).await.map_err(failed)?.ok_or_else(|| failed(Unusable::Incomplete))
     }
 
     async fn load(&self, archive: Box<dyn Read + Send>) -> Result<Image, Error> {

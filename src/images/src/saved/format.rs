@@ -5,9 +5,10 @@ use std::io::{self, Cursor, Read};
 
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
-use crate::shipped::Digest;
+use crate::shipped::{Blob, Contents, Digest};
 
 pub const MANIFEST: &str = "manifest.json";
 const BLOCK_BYTES: u64 = 512;
@@ -74,6 +75,45 @@ pub fn archive(
     let end = Box::new(io::repeat(0).take(2 * BLOCK_BYTES));
     let last = prepend(MANIFEST, manifest.len() as u64, Box::new(Cursor::new(manifest)), end)?;
     files.into_iter().try_fold(last, |rest, (digest, size, content)| prepend(digest.as_str(), size, content, rest))
+}
+
+/// As [`archive`], and also an OCI layout. Both image stores load that without the layers that they have.
+/// `unpacked` has each layer as it is without compression.
+pub fn layout(contents: &Contents, unpacked: &[Blob], files: Vec<(&Digest, u64, Reader)>) -> io::Result<Reader> {
+    let path = |digest: &Digest| format!("blobs/sha256/{digest}");
+    let media_type = |kind: &str| format!("application/vnd.oci.image.{kind}");
+    let describe = |kind: &str, blob: &Blob| {
+        let digest = format!("sha256:{}", blob.digest);
+        json!({"mediaType": media_type(kind), "digest": digest, "size": blob.size})
+    };
+    let layers = contents.layers.iter().zip(unpacked).map(|(layer, plain)| {
+        describe(if layer.digest == plain.digest { "layer.v1.tar" } else { "layer.v1.tar+gzip" }, layer)
+    });
+    let image = serde_json::to_vec(&json!({
+        "schemaVersion": 2,
+        "mediaType": media_type("manifest.v1+json"),
+        "config": describe("config.v1+json", &contents.config),
+        "layers": layers.collect::<Vec<_>>(),
+    }))?;
+    let blob = Blob::new(Digest::of(Sha256::new_with_prefix(&image)), image.len() as u64);
+    let mut descriptor = describe("manifest.v1+json", &blob);
+    descriptor["annotations"] = json!({"io.containerd.image.name": contents.name});
+    let manifest = Manifest {
+        config: path(&contents.config.digest),
+        repo_tags: Some(vec![contents.name.to_string()]),
+        layers: Some(contents.layers.iter().map(|layer| path(&layer.digest)).collect()),
+    };
+    // From the end, so that Docker loads nothing of an archive that is cut short.
+    let mut rest: Reader = Box::new(io::repeat(0).take(2 * BLOCK_BYTES));
+    for (name, json) in [
+        (MANIFEST, serde_json::to_vec(&[manifest])?),
+        ("index.json", serde_json::to_vec(&json!({"schemaVersion": 2, "manifests": [descriptor]}))?),
+        ("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()),
+        (path(&blob.digest).as_str(), image),
+    ] {
+        rest = prepend(name, json.len() as u64, Box::new(Cursor::new(json)), rest)?;
+    }
+    files.into_iter().try_fold(rest, |rest, (digest, size, content)| prepend(&path(digest), size, content, rest))
 }
 
 fn prepend(path: &str, size: u64, content: Reader, rest: Reader) -> io::Result<Reader> {

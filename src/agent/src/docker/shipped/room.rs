@@ -20,12 +20,10 @@ pub(super) fn space(signal: Signal, seen: &[Observation], eviction: &EvictionOpt
     spaces.min_by_key(|space| space.spare()).unwrap_or(Space::UNLIMITED)
 }
 
-/// The bytes that a load takes if Docker has an image with the `known` layers. It copies the
-/// whole archive, and unpacks the layers above those that both images begin with.
-pub(super) fn for_load(contents: &Contents, known: &[String]) -> u64 {
-    let is_same = |(layer, id): &(&Blob, &String)| id.ends_with(layer.digest.as_str());
-    let shared = contents.layers.iter().zip(known).take_while(is_same).count();
-    contents.size() + contents.layers[shared..].iter().map(|layer| layer.size).sum::<u64>()
+/// The bytes that a load takes if Docker has the lowest `shared` layers. It copies the other files, and unpacks them.
+pub(super) fn for_load(contents: &Contents, unpacked: &[Blob], shared: usize) -> u64 {
+    let above = |layers: &[Blob]| layers.iter().skip(shared).map(|layer| layer.size).sum::<u64>();
+    contents.config.size + above(&contents.layers) + above(unpacked)
 }
 
 #[cfg(test)]
@@ -55,6 +53,7 @@ mod tests {
         let blob = |digit: &str, size: u64| Blob::new(id(digit).parse().unwrap(), size);
         let name = Name::new("shop", "web", &blob("c", 1).digest).unwrap();
         let image = Contents::new(name, "linux/amd64".into(), blob("c", 1), vec![blob("a", 100), blob("b", 10)]);
-        assert_eq!([["a", "f"], ["f", "b"]].map(|known| for_load(&image, &known.map(id))), [121, 221]);
+        let unpacked = [blob("d", 300), blob("b", 10)];
+        assert_eq!([0, 1].map(|shared| for_load(&image, &unpacked, shared)), [421, 21]);
     }
 }
