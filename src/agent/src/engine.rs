@@ -2,6 +2,7 @@
 
 mod api_version;
 pub(crate) mod exec;
+mod inspect;
 pub mod labels;
 pub(crate) mod namespaces;
 pub(crate) mod reading;
@@ -270,7 +271,7 @@ impl Engine {
 
     /// An image, if it is there.
     pub async fn image(&self, name: &str) -> Result<Option<ImageInspect>, Error> {
-        match self.docker.inspect_image(&registry::parse(name)?.local_name()).await {
+        match self.inspect_image(&registry::parse(name)?.local_name()).await {
             Ok(image) => Ok(Some(image)),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(error),

@@ -74,7 +74,7 @@ impl Engine {
     }
 
     pub(crate) async fn image_details(&self, id: &str) -> Result<Details, Error> {
-        let image = self.docker.inspect_image(id).await.map_err(failed)?;
+        let image = self.inspect_image(id).await.map_err(failed)?;
         let mut details = Details::default();
         details.created =
             time(image.created.as_deref()).map_or(0, |at| i64::try_from(at.as_nanosecond()).unwrap_or(i64::MAX));

@@ -19,7 +19,7 @@ impl Worker {
         if compose::annotation(&desired.pod, INSPECT).is_none() {
             return Ok(false);
         }
-        let config = self.shared.engine.docker.inspect_image(image_id).await?.config.unwrap_or_default();
+        let config = self.shared.engine.inspect_image(image_id).await?.config.unwrap_or_default();
         let now = self.now();
         compose::report(&mut self.memory, &container.name, &compose::describe(container, config), now);
         Ok(true)
@@ -56,7 +56,7 @@ impl Worker {
         let mounts = self.anonymous_volumes.iter().flatten().map(anonymous_volumes::Volume::mount);
         body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(mounts);
         if desired.restart_policy() == "Always" {
-            let image = self.shared.engine.docker.inspect_image(body.image.as_deref().unwrap_or_default()).await?;
+            let image = self.shared.engine.inspect_image(body.image.as_deref().unwrap_or_default()).await?;
             for warning in compose::warnings(container, image.config.and_then(|it| it.volumes).unwrap_or_default()) {
                 self.tell(desired, "Warning", "ImageVolumeNotKept", &warning, path);
             }
