@@ -4,6 +4,7 @@ use barque_chaos::{Fault, Program, inject};
 use barque_tests::Client;
 use barque_tests::hosts::Plan;
 use barque_tests::kubeconfig::Kubeconfig;
+use barque_tests::kubectl::Output;
 use barque_tests::site::assert_has;
 use barque_tests::wait::eventually_by_command;
 use http::Method;
@@ -31,6 +32,8 @@ async fn a_built_image_is_shipped_kept_in_two_zones_and_private_to_its_namespace
     a_rollback_survives_a_prune(&user, &first).await;
     a_third_node_gets_the_image(&user, &second).await;
     a_manifest_names_a_local_image(&user).await;
+    a_forgotten_ship_stops_nothing(&user).await;
+    an_image_without_a_tag_is_saved(&user).await;
     a_team_ships_within_its_limit(&user).await;
     a_team_cannot_touch_anothers_image(&user, &second).await;
     a_team_cannot_run_anothers_image(&user, &second).await;
@@ -41,7 +44,7 @@ async fn a_built_image_is_shipped_kept_in_two_zones_and_private_to_its_namespace
     a_full_disk_is_refused(&user).await;
 }
 
-/// The steps that depend on how Docker saves, loads and identifies an image.
+/// The steps that depend on how Docker pushes, saves, loads and identifies an image.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_shipped_between_classic_stores() {
     let Some(user) = Workstation::launch(Plan { old_docker: true, ..Plan::default() }).await else { return };
@@ -49,11 +52,32 @@ async fn an_image_is_shipped_between_classic_stores() {
     a_second_apply_changes_nothing(&user).await;
     a_change_shows_in_the_diff_and_sends_little(&user).await;
     a_rollback_survives_a_prune(&user, &first).await;
+    an_image_without_a_tag_is_saved(&user).await;
 }
 
 fn write_shop(user: &Workstation, page: &str, node: &str) {
     user.write("page", page);
     user.write_project("shop", json!({"build": ".", "ports": ["8080:8080"], "deploy": on(node)}));
+}
+
+/// Without `--env-file prod.env`, it has other settings.
+fn write_staged_shop(user: &Workstation) {
+    user.write("page", "two");
+    user.write("prod.env", "STAGE=production\n");
+    let environment = json!({"STAGE": "${STAGE:-development}"});
+    user.write_project(
+        "shop",
+        json!({"build": ".", "ports": ["8080:8080"], "deploy": on("h4"), "environment": environment}),
+    );
+}
+
+/// Runs a script, and returns its output and what the user's Docker has done with images meanwhile.
+async fn with_events(user: &Workstation, script: &str) -> (Output, Vec<String>) {
+    let start = user.sh("date +%s.%N").await.ok();
+    let output = user.sh(script).await;
+    let range = format!("--since {} --until $(date +%s.%N)", start.trim());
+    let events = user.sh(&format!("docker events {range} --filter type=image --format '{{{{.Action}}}}'")).await.ok();
+    (output, events.lines().map(str::to_owned).collect())
 }
 
 async fn records(user: &Workstation, namespace: &str) -> Vec<Value> {
@@ -117,8 +141,11 @@ async fn a_change_shows_in_the_diff_and_sends_little(user: &Workstation) -> Stri
     write_shop(user, "two", "h2");
     let additions = user.additions().await;
     assert_eq!(records(user, "shop").await.len(), 1, "diff has shipped the image");
-    let output = user.sh("barque apply").await;
-    assert!(Regex::new(r"sent \d\d?\.\d KiB of \S+ MiB").unwrap().is_match(&output.stderr), "{output:?}");
+    let (output, events) = with_events(user, "barque apply").await;
+    let little = Regex::new(r"sent (\d+ B|\d\d?\.\d KiB) of (\d{3,}\.\d KiB|\S+ MiB)").unwrap();
+    assert!(little.is_match(&output.stderr), "{output:?}");
+    assert!(!events.iter().any(|it| it == "save"), "{events:?}");
+    assert!(!user.sh("docker images").await.ok().contains("barque-ship"));
     assert_has(&output.ok(), "deployment.apps/web configured");
     let image = user.image("shop").await;
     assert_has(&additions, &image);
@@ -136,8 +163,8 @@ async fn a_rollback_survives_a_prune(user: &Workstation, image: &str) {
 
 async fn a_third_node_gets_the_image(user: &Workstation, image: &str) {
     assert_eq!(holders(user, image).await.unwrap(), ["h2", "h3"]);
-    write_shop(user, "two", "h4");
-    let output = user.sh("kubectl uncordon h4; barque apply").await;
+    write_staged_shop(user);
+    let output = user.sh("kubectl uncordon h4; barque apply --env-file prod.env").await;
     assert_has(&output.stderr, "sent 0 B of");
     output.ok();
     user.serves("shop", "h4", "two").await;
@@ -147,9 +174,33 @@ async fn a_third_node_gets_the_image(user: &Workstation, image: &str) {
 async fn a_manifest_names_a_local_image(user: &Workstation) {
     user.build("tool:1", "tool").await;
     user.write_manifest("tool:1", "h3");
+    // For the next step. Without a pull, the node tells at once that it lacks an image.
+    let mut web: Value = serde_json::from_slice(&std::fs::read(user.path("web.json")).unwrap()).unwrap();
+    web["spec"]["strategy"] = json!({"type": "Recreate"});
+    web["spec"]["template"]["spec"]["containers"][0]["imagePullPolicy"] = json!("Never");
+    user.write("web.json", &web.to_string());
     user.sh("barque apply -f web.json --ship tool:1").await.ok();
     assert_eq!(user.sh("barque image ship tool:1").await.ok(), user.image("default").await + "\n");
     user.serves("default", "h3", "tool").await;
+}
+
+async fn a_forgotten_ship_stops_nothing(user: &Workstation) {
+    let list = "kubectl get pods -o 'jsonpath={.items[*].metadata.uid}'";
+    let (image, pod) = (user.image("default").await, user.sh(list).await.ok());
+    assert_has(&user.sh("barque apply -f web.json").await.fails(), "--ship tool:1");
+    assert_eq!(user.image("default").await, image);
+    // The Pods that checked the image go too.
+    user.until(&format!("test \"$({list})\" = '{}'", pod.trim())).await;
+}
+
+/// The removal of a push's temporary tag would delete it.
+async fn an_image_without_a_tag_is_saved(user: &Workstation) {
+    user.write("page", "untagged");
+    let id = user.sh("docker build --quiet .").await.ok();
+    let (output, events) = with_events(user, &format!("barque image ship -n untagged {id}")).await;
+    let image = output.ok();
+    assert!(events.iter().any(|it| it == "save"), "{events:?}");
+    user.sh(&format!("barque image remove {} && docker rmi {id}", image.trim())).await.ok();
 }
 
 async fn a_team_ships_within_its_limit(user: &Workstation) {
@@ -159,7 +210,8 @@ async fn a_team_ships_within_its_limit(user: &Workstation) {
     user.write("page", "blog");
     user.sh(&apply).await.ok();
     let image = user.image("blog").await;
-    user.write("page", &"x".repeat(5 << 20));
+    // Layers count as they are stored, so it must not shrink.
+    user.sh("head -c 5M /dev/urandom >page").await.ok();
     assert_has(&user.sh(&apply).await.fails(), "--image-storage");
     assert_eq!((user.image("blog").await, records(user, "blog").await.len()), (image, 1));
     user.serves("blog", "h3", "blog").await;
@@ -217,10 +269,13 @@ async fn the_loss_of_all_copies_names_the_apply_that_heals_it(user: &Workstation
     let finding = eventually_by_command("the loss is found", || async { lost().await.ok_or("no finding") }).await;
     assert_eq!(finding["severity"], "critical", "{finding}");
     assert_has(finding["problem"].as_str().unwrap(), "deployment/web in namespace shop");
-    assert_has(finding["remedy"].as_str().unwrap(), "barque apply in the project shop");
+    assert_has(finding["remedy"].as_str().unwrap(), "barque apply --env-file prod.env in the project shop");
 
-    write_shop(user, "two", "h4");
-    assert_has(&user.sh("barque apply").await.ok(), "deployment.apps/web unchanged");
+    write_staged_shop(user);
+    let status = user.sh(r#"barque cluster status --kubeconfig "$KUBECONFIG""#).await.stdout;
+    let remedy = Regex::new("(barque apply .*?) in the project shop").unwrap().captures(&status).expect(&status);
+    let output = user.sh(&format!("unset KUBECONFIG; {}", &remedy[1])).await;
+    assert_has(&output.ok(), "deployment.apps/web unchanged");
     assert_eq!(holders(user, image).await.unwrap().len(), 2);
     eventually_by_command("the finding ends", || async { lost().await.map_or(Ok(()), Err) }).await;
     // The earlier image stays lost.
@@ -255,10 +310,17 @@ async fn a_corrupt_upload_is_refused(user: &Workstation) {
 
 async fn a_full_disk_is_refused(user: &Workstation) {
     let ship = "barque image ship tool:1 -n refused";
-    let full = inject(user.hosts(), Fault::FullDisk(Program::Agent), &NODES).unwrap();
+    let fill = |nodes: &[&str]| inject(user.hosts(), Fault::FullDisk(Program::Agent), nodes).unwrap();
+    // Full nodes are no greater obstacle than dead ones.
+    let others = fill(&["h3", "h4"]);
+    let output = user.sh(ship).await;
+    assert_has(&output.stderr, "is only on node h2");
+    user.sh(&format!("barque image remove {}", output.ok())).await.ok();
+    let last = fill(&["h2"]);
     assert_has(&user.sh(ship).await.fails(), "not enough disk space");
     nothing_is_left(user).await;
-    full.heal(user.hosts()).unwrap();
+    others.heal(user.hosts()).unwrap();
+    last.heal(user.hosts()).unwrap();
     let image = user.until(ship).await;
     user.sh(&format!("barque image remove {image}")).await.ok();
     nothing_is_left(user).await;

@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 const PLAIN_CHUNKS: u32 = 8;
 
 pub struct Chunk {
-    /// Its place in the uncompressed file.
+    /// Its place in the file.
     pub range: Range<u64>,
     pub bytes: Vec<u8>,
     pub is_gzip: bool,

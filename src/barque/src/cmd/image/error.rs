@@ -23,6 +23,8 @@ pub enum ImageError {
     Read(#[from] io::Error),
     #[error("the image is for {image}, but the cluster's nodes are {nodes}; {remedy}")]
     Platform { image: String, nodes: String, remedy: String },
+    #[error("the cluster lacks a layer of the image, which this Docker compresses differently")]
+    Encoding,
     #[error("the upload to {node} makes no progress")]
     Stalled { node: String },
     #[error("timed out while waiting for the cluster: {progress}")]
@@ -40,6 +42,11 @@ pub enum ImageError {
 }
 
 impl ImageError {
+    /// Whether a node has refused an upload that another may take, as for lack of room.
+    pub(super) fn is_conflict(&self) -> bool {
+        matches!(self, Self::Call(CallError::Refused { code: 409, .. }))
+    }
+
     /// Whether to begin the upload again, perhaps on another node. A 404 means that its record is gone.
     pub(super) fn is_temporary(&self) -> bool {
         matches!(

@@ -14,15 +14,18 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::error::ImageError;
+use super::listener::REPOSITORY;
 
 const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
-const SAVE_TIMEOUT: Duration = Duration::from_hours(2);
+pub(super) const SAVE_TIMEOUT: Duration = Duration::from_hours(2);
 
 pub struct Local {
     /// The last part of its name, which its shipped name keeps.
     pub repository: String,
     /// Unlike a tag, it cannot change while the command runs.
     pub id: String,
+    /// Whether it has a tag other than the temporary one of a push.
+    pub is_tagged: bool,
     pub platform: String,
     pub description: Image,
     /// How to ship it again.
@@ -35,6 +38,7 @@ pub struct Local {
 #[serde(rename_all = "PascalCase")]
 struct Inspected {
     id: String,
+    repo_tags: Option<Vec<String>>,
     os: String,
     architecture: String,
     #[serde(default)]
@@ -50,8 +54,10 @@ impl Local {
     pub async fn inspect_as(image: &str, repository: &str, command: String) -> Result<Self, ImageError> {
         let json = query("image inspect", &["--", image]).await?;
         let [found]: [Inspected; 1] = serde_json::from_str(&json).map_err(ImageError::Description)?;
+        let temporary = format!("/{REPOSITORY}:latest");
         Ok(Self {
             repository: repository.to_owned(),
+            is_tagged: found.repo_tags.iter().flatten().any(|tag| !tag.ends_with(&temporary)),
             platform: format!("{}/{}", found.os, found.architecture),
             description: Image::from_config(String::new(), &found.config),
             id: found.id,
@@ -76,14 +82,14 @@ pub async fn has_docker() -> bool {
     query("version", &[]).await.is_ok()
 }
 
-async fn query(step: &'static str, arguments: &[&str]) -> Result<String, ImageError> {
+pub(super) async fn query(step: &'static str, arguments: &[&str]) -> Result<String, ImageError> {
     let mut command = Command::new("docker");
     command.args(step.split(' ')).args(arguments);
     Run::new(&mut command, QUERY_TIMEOUT).output().await.map_err(|error| ImageError::Docker { step, error })
 }
 
 /// `/tmp` comes last, because it is often in memory.
-fn temporary_directory() -> PathBuf {
+pub(super) fn temporary_directory() -> PathBuf {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = variable("XDG_CACHE_HOME").or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
     let mut on_disk = cache.into_iter().chain([PathBuf::from("/var/tmp")]);

@@ -2,9 +2,12 @@
 
 mod chunks;
 pub mod error;
+mod listener;
 pub mod local;
 mod progress;
+mod push;
 pub mod ship;
+mod source;
 
 use barque_admin::images::{ImageList, ShippedImage};
 use barque_admin::remote::RemoteArgs;
@@ -17,6 +20,7 @@ use clap::{Args, Subcommand};
 use crate::cmd::output::{Output, bytes, table};
 use crate::cmd::release::api::dns_label;
 use crate::cmd::release::cluster::Cluster;
+use crate::cmd::remedy::quoted;
 use error::ImageError;
 use local::Local;
 
@@ -66,8 +70,8 @@ pub async fn run(args: ImageArgs) -> Result<(), ImageError> {
     match args.action {
         Action::Ship { image, namespace } => {
             let namespace = namespace.as_deref().unwrap_or(remote.namespace());
-            let command =
-                format!("barque image ship {} -n {namespace}, and use the name that it prints", image.as_written());
+            let given = quoted(image.as_written());
+            let command = format!("barque image ship {given} -n {namespace}, and use the name that it prints");
             let local = Local::inspect(&image, command).await?;
             let name = ship::ship(&cluster, &local, namespace, false).await?;
             outln!("{name}");

@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
-use barque_admin::images::{ImageDefaults, ImageList, NewImage, Upload};
+use barque_admin::images::{ImageDefaults, NewImage, ShippedImage, Upload};
 use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{BeginImage, CommitImage, DeleteImage, GetImageDefaults, ListImages, Raw, WriteImage};
-use barque_images::saved::Saved;
 use barque_images::shipped::{Blob, Contents, Digest, Name};
 use barque_model::backoff::Backoff;
 use barque_process::errors::chain;
@@ -19,13 +17,17 @@ use tokio::time::{Instant, sleep};
 
 use super::chunks::{self, Chunk};
 use super::error::ImageError;
+use super::listener::digest_of;
 use super::local::{Local, blocking};
 use super::progress::Progress;
+use super::source::Source;
 use crate::cmd::output::bytes;
 use crate::cmd::release::cluster::Cluster;
 
 const MAX_RETRIES: u32 = 5;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
+/// As many as the masters consider for an upload.
+const MAX_AVOIDED: usize = 16;
 /// Chunks that are read and compressed ahead.
 const QUEUED_CHUNKS: usize = 4;
 const COMMIT_TIMEOUT: Duration = Duration::from_hours(1);
@@ -46,17 +48,28 @@ pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, dry_run: bo
     check_platform(local, &list.platforms)?;
     let verb = if dry_run { "Checking" } else { "Shipping" };
     let progress = Progress::new(format!("{}{verb} {}", cluster.prefix, local.repository));
-    let mut shipment = Shipment { cluster, local, saved: None, progress, warned: BTreeSet::new(), sent: 0, left: 0 };
-    let contents = shipment.contents(namespace, list).await?;
+    let mut shipment = Shipment {
+        cluster,
+        local,
+        source: Source::new(local, list.accepts_compressed),
+        // No node has checked the others.
+        known: list.items.into_iter().filter(|item| item.is_uploaded).collect(),
+        avoid: Vec::new(),
+        progress,
+        warned: BTreeSet::new(),
+        sent: 0,
+        left: 0,
+    };
+    let mut contents = shipment.contents(namespace).await?;
     contents.check()?;
     if dry_run {
         shipment.begin(&contents, true).await?;
         return Ok(contents.name);
     }
-    let outcome = shipment.deliver(&contents).await;
-    if outcome.is_err() {
-        // If this fails too, the leader removes it later.
-        drop(cluster.remote.call_with(DeleteImage::request(contents.name.to_string(), true), CLEANUP).await);
+    let mut outcome = shipment.deliver_or_delete(&contents).await;
+    if matches!(outcome, Err(ImageError::Encoding)) {
+        contents = shipment.own_contents(namespace).await?;
+        outcome = shipment.deliver_or_delete(&contents).await;
     }
     let place = match outcome?.as_slice() {
         // The nodes are simulated, as a warning has said.
@@ -70,7 +83,7 @@ pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, dry_run: bo
     Ok(contents.name)
 }
 
-/// The masters check this too, but only after a `docker save`, and they do not know the remedy.
+/// The masters check this too, but only after the image was read, and they do not know the remedy.
 fn check_platform(local: &Local, platforms: &[String]) -> Result<(), ImageError> {
     match platforms {
         [nodes] if *nodes != local.platform => {
@@ -84,13 +97,33 @@ fn check_platform(local: &Local, platforms: &[String]) -> Result<(), ImageError>
     }
 }
 
+/// The repository for a second encoding of an image. A record is never replaced, because a holder of it may return.
+fn other_repository(repository: &str, layers: &[Blob]) -> String {
+    let digests: String = layers.iter().map(|layer| layer.digest.as_str()).collect();
+    format!("{repository}-{}", &digest_of(digests.as_bytes()).as_str()[..8])
+}
+
+/// The record to use among those of one image: one that nodes hold, and then the later encoding.
+fn best_record<'a>(records: impl Iterator<Item = &'a ShippedImage>, repository: &str) -> Option<Contents> {
+    let own = records.filter(|record| {
+        let Contents { name, layers, .. } = &record.image.contents;
+        name.repository() == repository || name.repository() == other_repository(repository, layers)
+    });
+    let best = own.max_by_key(|it| (!it.nodes.is_empty(), it.image.contents.name.repository() != repository));
+    best.map(|record| record.image.contents.clone())
+}
+
 struct Shipment<'a> {
     cluster: &'a Cluster,
     local: &'a Local,
-    saved: Option<Arc<Saved>>,
+    source: Source<'a>,
+    /// The namespace's completed uploads.
+    known: Vec<ShippedImage>,
+    /// The nodes that have failed.
+    avoid: Vec<String>,
     progress: Progress,
     warned: BTreeSet<String>,
-    /// Like `left`, in bytes before compression.
+    /// Like `left`, in bytes of the files.
     sent: u64,
     left: u64,
 }
@@ -109,59 +142,78 @@ impl Shipment<'_> {
         }
     }
 
-    async fn saved(&mut self) -> Result<Arc<Saved>, ImageError> {
-        if let Some(saved) = &self.saved {
-            return Ok(Arc::clone(saved));
+    /// The first encoding of an image wins, so that another Docker's does not change its name.
+    async fn contents(&mut self, namespace: &str) -> Result<Contents, ImageError> {
+        let local = self.local;
+        let same_id = self.known.iter().filter(|record| record.image.source_id == local.id);
+        if let Some(contents) = best_record(same_id, &local.repository) {
+            return Ok(contents);
         }
         self.progress.show("reading it from Docker");
-        let saved = Arc::new(self.local.save().await?);
-        self.saved = Some(Arc::clone(&saved));
-        Ok(saved)
+        let held = self.known.iter().filter(|record| !record.nodes.is_empty());
+        let layers = held.flat_map(|record| &record.image.contents.layers);
+        let own = self.source.contents(namespace, layers.map(|it| (it.digest.clone(), it.size)).collect()).await?;
+        let same_config = self.known.iter().filter(|record| record.image.contents.config == own.config);
+        Ok(best_record(same_config, &local.repository).unwrap_or(own))
     }
 
-    /// Only records of completed uploads are relied on: no node has checked the others.
-    async fn contents(&mut self, namespace: &str, list: ImageList) -> Result<Contents, ImageError> {
-        let mut sizes = BTreeMap::new();
-        for known in list.items.into_iter().filter(|item| item.is_uploaded).map(|item| item.image) {
-            if known.source_id == self.local.id && known.contents.name.repository() == self.local.repository {
-                return Ok(known.contents);
-            }
-            sizes.extend(known.contents.layers.into_iter().map(|layer| (layer.digest, layer.size)));
+    /// Contents that consist only of files which this Docker yields.
+    async fn own_contents(&mut self, namespace: &str) -> Result<Contents, ImageError> {
+        let mut own = self.source.contents(namespace, BTreeMap::new()).await?;
+        if self.known.iter().any(|record| record.image.contents.name == own.name) {
+            let repository = other_repository(&self.local.repository, &own.layers);
+            let name = Name::new(namespace, &repository, &own.config.digest)?;
+            self.note(&format!("Warning: {} gets the name {name}: {}", own.name, ImageError::Encoding));
+            own.name = name;
         }
-        let saved = self.saved().await?;
-        let name = Name::new(namespace, &self.local.repository, &saved.config().digest)?;
-        blocking(move || {
-            let mut layers = Vec::new();
-            for digest in saved.layers() {
-                let size = sizes.get(digest).copied().map_or_else(|| saved.size(digest), Ok)?;
-                layers.push(Blob::new(digest.clone(), size));
-            }
-            Ok(Contents::new(name, saved.platform().to_owned(), saved.config(), layers))
-        })
-        .await
+        Ok(own)
     }
 
     async fn begin(&mut self, contents: &Contents, dry_run: bool) -> Result<Upload, ImageError> {
-        let image = NewImage::new(contents.clone(), self.local.id.clone(), self.local.command.clone());
+        let mut image = NewImage::new(contents.clone(), self.local.id.clone(), self.local.command.clone());
+        image.avoid.clone_from(&self.avoid);
         let upload = self.cluster.remote.call(BeginImage::request(dry_run, image)).await?.body;
         self.warn(&upload.warnings);
         Ok(upload)
     }
 
-    /// Returns the nodes that hold the image.
-    async fn deliver(&mut self, contents: &Contents) -> Result<Vec<String>, ImageError> {
-        let upload = self.begin(contents, false).await?;
-        let mut outcome = self.finish(contents, &upload).await;
-        for retry in 0..MAX_RETRIES {
-            let Some(error) = outcome.as_ref().err().filter(|error| error.is_temporary()) else { break };
-            self.note(&format!("Warning: resuming the upload of {}: {}", self.local.repository, chain(error)));
-            sleep(BACKOFF.delay(retry)).await;
-            outcome = match self.begin(contents, false).await {
-                Ok(upload) => self.finish(contents, &upload).await,
-                Err(error) => Err(error),
-            };
+    async fn deliver_or_delete(&mut self, contents: &Contents) -> Result<Vec<String>, ImageError> {
+        let outcome = self.deliver(contents).await;
+        if outcome.is_err() {
+            // If this fails too, the leader removes it later.
+            drop(self.cluster.remote.call_with(DeleteImage::request(contents.name.to_string(), true), CLEANUP).await);
         }
         outcome
+    }
+
+    /// Returns the nodes that hold the image.
+    async fn deliver(&mut self, contents: &Contents) -> Result<Vec<String>, ImageError> {
+        let mut begun = Ok(self.begin(contents, false).await?);
+        let (mut retries, mut interrupted) = (0, BTreeSet::new());
+        loop {
+            let (node, error) = match begun {
+                Ok(upload) => match self.finish(contents, &upload).await {
+                    Ok(nodes) => return Ok(nodes),
+                    Err(error) => (Some(upload.node), error),
+                },
+                Err(error) => (None, error),
+            };
+            // The masters choose an avoided node when no other is left, after they have tried to make room.
+            let node = node.filter(|node| !self.avoid.contains(node) && self.avoid.len() < MAX_AVOIDED);
+            if error.is_conflict() && node.is_some() {
+                self.note(&format!("Warning: retrying the upload of {}: {}", self.local.repository, chain(&error)));
+                self.avoid.extend(node);
+            } else if error.is_temporary() && retries < MAX_RETRIES {
+                self.note(&format!("Warning: resuming the upload of {}: {}", self.local.repository, chain(&error)));
+                // After a node's first failure, the upload resumes there.
+                self.avoid.extend(node.filter(|node| !interrupted.insert(node.clone())));
+                sleep(BACKOFF.delay(retries)).await;
+                retries += 1;
+            } else {
+                return Err(error);
+            }
+            begun = self.begin(contents, false).await;
+        }
     }
 
     async fn finish(&mut self, contents: &Contents, upload: &Upload) -> Result<Vec<String>, ImageError> {
@@ -180,11 +232,9 @@ impl Shipment<'_> {
     /// Sends the rest of a file, from wherever the node asks, as long as that is further on.
     async fn write(&mut self, name: &Name, node: &str, file: &Digest, mut rest: Range<u64>) -> Result<(), ImageError> {
         loop {
-            let (saved, digest, range) = (self.saved().await?, file.clone(), rest.clone());
+            let (reader, range) = (self.source.read(file).await?, rest.clone());
             let (sender, queue) = mpsc::channel(QUEUED_CHUNKS);
-            let reading = blocking(move || {
-                Ok(chunks::cut(saved.read(&digest)?, range, |chunk| sender.blocking_send(chunk).is_ok())?)
-            });
+            let reading = blocking(move || Ok(chunks::cut(reader, range, |it| sender.blocking_send(it).is_ok())?));
             let ((), offset) = tokio::try_join!(reading, self.send(name, node, file, rest.clone(), queue))?;
             if offset >= rest.end {
                 return Ok(());
@@ -246,6 +296,30 @@ impl Shipment<'_> {
             }
             self.progress.show(&state.progress);
             pace.pause().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_encoding_is_used_unless_only_the_first_is_on_a_node() {
+        let blob = Blob::new(digest_of(b"file"), 4);
+        let second = other_repository("web", std::slice::from_ref(&blob));
+        let record = |repository: &str, is_held: bool| {
+            let name = Name::new("shop", repository, &blob.digest).unwrap();
+            let contents = Contents::new(name, "linux/amd64".into(), blob.clone(), vec![blob.clone()]);
+            let image = NewImage::new(contents, String::new(), String::new());
+            let mut record = ShippedImage::new(image, String::new(), String::new());
+            record.nodes.extend(is_held.then(|| "n1".to_owned()));
+            record
+        };
+        let other = second.as_str();
+        for (has_first, has_second, expected) in [(false, true, other), (true, true, other), (true, false, "web")] {
+            let records = [record(other, has_second), record("web", has_first), record("web-worker", true)];
+            assert_eq!(best_record(records.iter(), "web").unwrap().name.repository(), expected);
         }
     }
 }
