@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Ships images from this machine's Docker to three test hosts, and prints the time and the growth of peak memory. Then
 # it times a one-line change in a 200 MB image until every host serves it, beside `docker compose up --build` of the
-# same project with one replica. The images hold random bytes. `make bench-shipping` runs this.
+# same project with one replica. Last, both run one replica and wait for it. The images hold random bytes.
+# `make bench-shipping` runs this.
 #
 # Usage: [COMPOSE=PROGRAM] [LARGE_MB=1000] shipping.sh BARQUE DEV_DIR [ROUNDS]
 set -euo pipefail
@@ -9,11 +10,18 @@ shopt -s inherit_errexit
 barque=$(realpath "$1") dir=$(realpath "$2") rounds=${3:-5}
 work=$dir/shipping project=barque-bench-shipping port=28080
 export KUBECONFIG=$dir/kubeconfig PATH=$BARQUE_CLIENTS:$PATH LC_NUMERIC=C
+mkdir -p "$work"/{own,peer}
+# Compose and buildx of the tool `docker-plugins`, unless another Compose is named.
+plugins=$BARQUE_CLIENTS/docker-plugins/usr/libexec/docker/cli-plugins
+if [ -z "${COMPOSE:-}" ] && [ -d "$plugins" ]; then
+  export DOCKER_CONFIG=$work/docker
+  mkdir -p "$DOCKER_CONFIG"
+  ln -sfn "$plugins" "$DOCKER_CONFIG/cli-plugins"
+fi
 read -ra compose <<<"${COMPOSE:-docker compose}"
 "${compose[@]}" version >&2
 # Both use the same builder.
 docker buildx version >/dev/null 2>&1 || export DOCKER_BUILDKIT=0
-mkdir -p "$work"/{own,peer}
 
 clean_up() {
   [ $? = 0 ] || tail -n 30 "$dir/shipping.log" >&2 || true
@@ -26,7 +34,7 @@ exec 3>"$dir/shipping.log"
 
 since() { awk -v start="$1" -v end="$EPOCHREALTIME" 'BEGIN { printf "%.2f", end - start }'; }
 peak_kib() { awk '/^VmHWM/ { print $2; found = 1 } END { exit !found }' "/proc/$1/status"; }
-median() { cut -d ' ' -f "$1" "$work/rounds" | sort -n | sed -n "$(((rounds + 1) / 2))p"; }
+median() { cut -d ' ' -f "$1" "$work/rounds" | sort -n | awk '{ all[NR] = $0 } END { print all[int((NR + 1) / 2)] }'; }
 
 # Ships a new image of so many MB. Prints the seconds, and the command's peak RSS in KiB, which leaves out `docker`.
 ship() {
@@ -51,7 +59,7 @@ growth() {
   for pid; do echo $((($(peak_kib "$pid") - baseline[pid]) / 1024)); done | sort -n | tail -n 1
 }
 
-# write_project DIRECTORY PORT REPLICAS. As in Compose, all replicas stop and then start.
+# write_project DIRECTORY PORT REPLICAS [NODE]. As in Compose, all replicas stop and then start.
 # A host port is answered only by that host's replica.
 write_project() {
   cat >"$1/Dockerfile" <<END
@@ -62,7 +70,14 @@ END
   cat >"$1/compose.yaml" <<END
 name: $project
 services:
-  web: {build: ., restart: always, ports: [$2], deploy: {replicas: $3, update_config: {order: stop-first, parallelism: 0}}}
+  web:
+    build: .
+    restart: always
+    ports: [$2]
+    deploy:
+      replicas: $3
+      update_config: {order: stop-first, parallelism: 0}
+      ${4:+placement: {constraints: [node.hostname == $4]\}}
 END
 }
 
@@ -83,6 +98,24 @@ change() (
   since "$start"
 )
 
+# compare LABEL ROUNDS ADDRESSES BARQUE_FLAGS COMPOSE_FLAGS prints each round, and then the medians.
+compare() {
+  local round own peer own_flags peer_flags
+  read -ra own_flags <<<"$4"
+  read -ra peer_flags <<<"$5"
+  : >"$work/rounds"
+  echo "round barque-s compose-s"
+  for round in $(seq 0 "$2"); do
+    # They take turns in going first.
+    ((round % 2)) || peer=$(change "$work/peer" 127.0.0.1 "${compose[@]}" up -d --build "${peer_flags[@]}")
+    own=$(change "$work/own" "$3" "$barque" apply "${own_flags[@]}")
+    ((round % 2 == 0)) || peer=$(change "$work/peer" 127.0.0.1 "${compose[@]}" up -d --build "${peer_flags[@]}")
+    # Round 0 sets the project up.
+    ((round == 0)) || echo "$round $own $peer" | tee -a "$work/rounds"
+  done
+  echo "$1 $(median 2) $(median 3)" | awk '{ printf "%s ratio %.2f\n", $0, $2 / $3 }'
+}
+
 mapfile -t masters < <(jq '.[] | select(.role != "agent").pid' "$dir/cluster.json")
 mapfile -t agents < <(jq '.[] | select(.role == "agent").pid' "$dir/cluster.json")
 nodes=$(kubectl get nodes -o 'jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}')
@@ -102,13 +135,9 @@ done
 
 write_project "$work/own" "{target: 8080, published: $port, mode: host}" 3
 write_project "$work/peer" "'127.0.0.1:$port:8080'" 1
-echo "round barque-s compose-s"
-for round in $(seq 0 "$rounds"); do
-  # They take turns in going first.
-  ((round % 2)) || peer=$(change "$work/peer" 127.0.0.1 "${compose[@]}" up --build -d)
-  own=$(change "$work/own" "$nodes" "$barque" apply)
-  ((round % 2 == 0)) || peer=$(change "$work/peer" 127.0.0.1 "${compose[@]}" up --build -d)
-  # Round 0 creates the project.
-  ((round == 0)) || echo "$round $own $peer" | tee -a "$work/rounds"
-done
-echo "median $(median 2) $(median 3)" | awk '{ printf "%s ratio %.2f\n", $0, $2 / $3 }'
+compare median "$rounds" "$nodes" '' ''
+
+# Compose's --wait ends as soon as the container runs, so Barque's gets no period of stability either.
+first=$(kubectl get nodes -o 'jsonpath={.items[0].metadata.name}')
+write_project "$work/own" "{target: 8080, published: $port, mode: host}" 1 "$first"
+compare median-one-replica 3 "${nodes%% *}" '--wait --stable-for 0s' --wait
