@@ -72,7 +72,8 @@ impl OptionalBuild {
     }
 }
 
-fn named_image<'a>(service: &Node<'a>) -> Option<&'a str> {
+/// The service's `image`, unless it is empty.
+pub fn named_image<'a>(service: &Node<'a>) -> Option<&'a str> {
     service.value["image"].as_str().filter(|image| !image.is_empty())
 }
 
@@ -151,7 +152,8 @@ fn builder(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<Opti
     Ok(None)
 }
 
-fn repository(project: &Project<'_>, service: &str) -> Result<String, Error> {
+/// See [`Build::repository`].
+pub fn repository(project: &Project<'_>, service: &str) -> Result<String, Error> {
     let Some(registry) = project.options.registry.as_deref().map(|it| it.trim_end_matches('/')) else {
         return Ok(format!("{LOCAL_REPOSITORIES}/{}/{}", project.name, object_name(service)));
     };
@@ -168,7 +170,8 @@ fn repository(project: &Project<'_>, service: &str) -> Result<String, Error> {
     Ok(format!("{registry}/{}-{}", project.name, object_name(service)))
 }
 
-fn read(project: &Project<'_>, name: &str, service: &Node<'_>, repository: String) -> Result<Build, Error> {
+/// The build of a service that has one.
+pub fn read(project: &Project<'_>, name: &str, service: &Node<'_>, repository: String) -> Result<Build, Error> {
     let section = service.get("build");
     if !section.value.is_object() {
         return Err(section.error("expected a path or a mapping"));
@@ -199,6 +202,9 @@ fn read(project: &Project<'_>, name: &str, service: &Node<'_>, repository: Strin
     }
     for (key, value) in section.get("labels").entries()? {
         build.labels.insert(key.to_owned(), value.text()?.unwrap_or_default().to_owned());
+    }
+    if project.choices.uses_recipes {
+        return Ok(build);
     }
     // Without a named context, Docker would pull a stranger's image of that name.
     for key in ["additional_contexts", "secrets", "ssh"] {

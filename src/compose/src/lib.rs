@@ -23,6 +23,7 @@ mod identity;
 mod images;
 mod include;
 mod ingress;
+mod inputs;
 mod interpolate;
 mod layout;
 mod load;
@@ -36,6 +37,7 @@ mod paths;
 mod pins;
 mod private;
 mod project;
+mod recipe;
 mod restart;
 mod rule;
 mod signal;
@@ -58,8 +60,10 @@ pub use confine::CONFINED;
 pub use existing::{Existing, holds_data};
 pub use identity::{environment, project_name};
 pub use images::{Images, Inspection};
+pub use inputs::Inputs;
 pub use layout::PER_NODE_VOLUMES;
 pub use load::is_compose;
+pub use recipe::Recipe;
 
 /// Variables by name.
 pub type Variables = BTreeMap<String, String>;
@@ -126,6 +130,8 @@ pub struct Choices {
     pub adapts_bind_mounts: bool,
     /// The StorageClasses that it has found.
     pub classes: Classes,
+    /// It builds by [`recipes`], so the keys that a [`Build`] cannot hold carry over.
+    pub uses_recipes: bool,
 }
 
 /// The result of [`convert_with`].
@@ -225,6 +231,18 @@ pub fn optional_builds(input: &Input, files: &dyn Files, options: &Options) -> R
     Ok(project.services()?.iter().filter_map(|(name, service)| OptionalBuild::of(files, name, service)).collect())
 }
 
+/// How to make the builds of a conversion, in an order in which each finds the images of the others.
+///
+/// # Errors
+/// When a file is missing or malformed.
+pub fn recipes(input: &Input, files: &dyn Files, options: &Options, choices: &Choices) -> Result<Vec<Recipe>, Error> {
+    let (log, images) = (node::Log::new(&options.waived), Images::default());
+    let (document, variables) = load::load(input, files, &log)?;
+    let root = node::Node::root(&document, &log);
+    let project = project::Project::new(root, input, &variables, files, options, &images, choices)?;
+    recipe::all(&project)
+}
+
 /// Converts a project whose images may be shipped or pinned.
 ///
 /// # Errors
@@ -250,6 +268,10 @@ pub fn convert_with_choices(
         project.earlier_form = services_of_jobs(&earlier.objects, &options.existing.jobs);
     }
     convert_services(&mut project)?;
+    if choices.uses_recipes {
+        // So that their keys count as used.
+        recipe::all(&project)?;
+    }
     root.get("version").ignore();
     root.report_unused();
     log.check_refusals()?;

@@ -8,7 +8,7 @@ use crate::Error;
 use crate::private::{MARK, unmark};
 
 /// Mappings of a service that may be written as lists of `key=value`.
-const LISTED_MAPPINGS: [&str; 9] = [
+const LISTED_MAPPINGS: [&str; 11] = [
     "/environment",
     "/labels",
     "/annotations",
@@ -18,6 +18,8 @@ const LISTED_MAPPINGS: [&str; 9] = [
     "/deploy/labels",
     "/build/args",
     "/build/labels",
+    "/build/additional_contexts",
+    "/build/ssh",
 ];
 /// Lists that an override replaces. It appends to all others.
 const REPLACED_LISTS: [&str; 3] = ["command", "entrypoint", "test"];

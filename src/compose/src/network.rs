@@ -22,6 +22,8 @@ const WORKLOAD: &str = "barque.dev/workload";
 const MAX_RANGE: usize = 1_000;
 /// A Service with a cluster IP must name a port. This one is `discard`.
 const UNUSED_PORT: u16 = 9;
+/// Leaves the ports 80 and 443 to the ingress controller.
+const INGRESS_WAIVER: &str = "ingress-ports";
 
 /// The virtual address of a service.
 pub struct Address {
@@ -146,6 +148,12 @@ impl Ports {
                     return Err(item.error("the two port ranges differ in length"));
                 }
                 for (port, target) in ports.zip(targets) {
+                    let is_of_ingress = matches!((port, protocol), (80 | 443, "TCP"));
+                    if is_of_ingress && mode != Some("host") && service.get(INGRESS_WAIVER).is_waived() {
+                        item.warn(format!("{port} is published at a port that the cluster chooses instead"));
+                        random.insert((target, protocol), target);
+                        continue;
+                    }
                     let is_taken = if mode == Some("host") {
                         container.insert((target, protocol), Some(port)).flatten().is_some_and(|other| other != port)
                     } else {
@@ -154,7 +162,7 @@ impl Ports {
                     if is_taken {
                         return Err(item.error("conflicts with an earlier entry"));
                     }
-                    if matches!((port, protocol), (80 | 443, "TCP")) {
+                    if is_of_ingress {
                         item.warn("an ingress controller may hold this port; if so, use an Ingress or another port");
                     }
                 }
@@ -217,8 +225,8 @@ impl Ports {
     }
 }
 
-/// `extra_hosts` as `hostAliases`.
-pub fn host_aliases(hosts: &Node<'_>) -> Result<Vec<Value>, Error> {
+/// Each name in `extra_hosts`, with its address and its entry.
+pub fn host_entries<'a>(hosts: &Node<'a>) -> Result<Vec<(&'a str, &'a str, Node<'a>)>, Error> {
     let mut pairs = Vec::new();
     if hosts.value.is_object() {
         for (host, addresses) in hosts.entries()? {
@@ -233,9 +241,14 @@ pub fn host_aliases(hosts: &Node<'_>) -> Result<Vec<Value>, Error> {
             pairs.push((host, address, item));
         }
     }
+    Ok(pairs.into_iter().map(|(host, address, item)| (host, address.trim_matches(['[', ']']), item)).collect())
+}
+
+/// `extra_hosts` as `hostAliases`.
+pub fn host_aliases(hosts: &Node<'_>) -> Result<Vec<Value>, Error> {
     let mut names: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
-    for (host, address, item) in pairs {
-        match address.trim_matches(['[', ']']).parse() {
+    for (host, address, item) in host_entries(hosts)? {
+        match address.parse() {
             Ok(address) => names.entry(address).or_default().push(host),
             Err(_) => item.skip(format!("{address:?} is not an IP address")),
         }

@@ -61,6 +61,13 @@ pub fn rebase(document: &mut Value, directory: &str) -> Result<(), Error> {
     for (name, service) in entries(document, "services") {
         rebase_text(service.pointer_mut("/build/context"));
         rebase_text(service.pointer_mut("/extends/file"));
+        for key in ["additional_contexts", "ssh"] {
+            for (_, value) in service.get_mut("build").map(|build| entries(build, key)).unwrap_or_default() {
+                if value.as_str().is_some_and(|path| !path.is_empty() && !path.starts_with("service:")) {
+                    rebase_text(Some(value));
+                }
+            }
+        }
         for item in items(service, "env_file") {
             rebase_text(if item.is_string() { Some(item) } else { item.get_mut("path") });
         }

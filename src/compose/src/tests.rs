@@ -6,6 +6,7 @@ mod files;
 mod images;
 mod ingress;
 mod private;
+mod recipes;
 mod running;
 mod stopping;
 mod storage;
