@@ -22,7 +22,7 @@ use crate::cmd::release::cluster::Cluster;
 pub struct DeliveryArgs {
     /// Send this image of the local Docker to the cluster, and use it wherever the files name it.
     #[arg(long, value_name = "IMAGE")]
-    pub ship: Vec<Reference>,
+    ship: Vec<Reference>,
     /// Pin each tag to its present digest [default: only for a Compose project that is pinned, or if the cluster's settings say so].
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pin_images: Option<bool>,
@@ -33,8 +33,6 @@ pub struct DeliveryArgs {
 
 pub struct Delivery {
     args: DeliveryArgs,
-    /// How to ship the images again.
-    command: String,
     /// The images of `--ship`.
     locals: Vec<Local>,
     /// For each cluster, whether it pins Compose projects.
@@ -42,17 +40,19 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(args: &DeliveryArgs, command: String) -> Self {
-        Self { args: args.clone(), command, locals: Vec::new(), pins_by_default: Vec::new() }
+    pub fn new(args: &DeliveryArgs) -> Self {
+        Self { args: args.clone(), locals: Vec::new(), pins_by_default: Vec::new() }
     }
 
-    /// Makes the checks that need no image, and then builds. `objects` are those of the manifests.
+    /// Makes the checks that need no image, and then builds. `objects` are those of the manifests, and `command`
+    /// tells how to ship the images again.
     pub async fn prepare(
         &mut self,
         clusters: &[Cluster],
         objects: &[Value],
         mut project: Option<&mut Project>,
         push: bool,
+        command: &str,
     ) -> Result<(), ApplyError> {
         let args = &self.args;
         let wants_pins = args.pin_images == Some(true) || args.pull;
@@ -89,11 +89,11 @@ impl Delivery {
             if !objects.iter().chain(&services).flat_map(containers::all).any(|it| containers::names(it, wanted)) {
                 return Err(ApplyError::Unnamed { image });
             }
-            let local = Local::inspect(wanted, self.command.clone()).await;
+            let local = Local::inspect(wanted, command.to_owned()).await;
             self.locals.push(local.map_err(|source| ApplyError::Ship { image, source })?);
         }
         match project {
-            Some(project) => project.build(push, &self.command).await,
+            Some(project) => project.build(push, command).await,
             None => Ok(()),
         }
     }
@@ -119,7 +119,7 @@ impl Delivery {
             }
             return Ok(None);
         };
-        project.ship(&mut shipper).await?;
+        project.ship(&cluster.remote, &mut shipper).await?;
         shipper.confirm().await?;
         let Live { images, workloads } = project.live(&cluster.remote).await?;
         let by_default = self.pins_by_default.get(cluster.position.unwrap_or(0)) == Some(&true);

@@ -36,7 +36,9 @@ pub enum ApplyError {
     PullWithoutPins,
     #[error("-o yaml uses no cluster, so it neither ships nor pins; add --dry-run to see the images' names")]
     NeedsCluster,
-    #[error("--build and --no-build need a Compose file")]
+    #[error("nothing was applied: services.{service} has no image here or in the cluster; apply without --no-build")]
+    NotBuilt { service: String },
+    #[error("--no-cache, --build and --no-build need a Compose file")]
     NothingToBuild,
     #[error("--env-file, --profile, --waive and --registry need a Compose file")]
     NoComposeFile,

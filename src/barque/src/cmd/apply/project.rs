@@ -1,6 +1,8 @@
 //! A Compose project on its way to one or more clusters: converted once to find its builds and
 //! claims, built once, and converted again for each cluster.
 
+mod made;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -9,24 +11,26 @@ use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::Image;
 use barque_api::validation::Fields as _;
 use barque_compose::{
-    Choices, Conversion, Images, Input, OptionalBuild, Options, Warning, convert_with_choices, optional_builds,
+    Choices, Conversion, Images, Input, OptionalBuild, Options, Warning, convert_with_choices, optional_builds, recipes,
 };
 use barque_images::Reference;
 use barque_images::shipped::Name;
 use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::build::Settings;
 use super::error::{ApplyError, unreadable};
 use super::existing::Live;
 use super::shipping::Shipper;
 use super::tags::{Lookup, tag};
-use super::{build, containers, existing, images};
+use super::{containers, existing, images};
 use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::files::{ProjectDirectory, label};
-use crate::cmd::image::local::{Local, has_docker};
+use crate::cmd::image::local::has_docker;
 use crate::cmd::release::cluster::Cluster;
+use made::{Made, SOURCES};
 
 /// How Compose files are converted.
 #[derive(Debug, Args)]
@@ -46,9 +50,12 @@ pub struct ComposeArgs {
     /// Compose: also build the services that have both `build` and `image`, instead of pulling them.
     #[arg(long)]
     build: bool,
-    /// Compose: pull the services that have both `build` and `image`, even if they were built so far.
+    /// Compose: build nothing. Pull the services with `image`; the others take Docker's image, or keep theirs.
     #[arg(long, conflicts_with_all = ["build", "registry"])]
     no_build: bool,
+    /// Compose: build without the cache, and deploy the result even if the sources are unchanged.
+    #[arg(long, conflicts_with = "no_build")]
+    no_cache: bool,
 }
 
 pub struct Project {
@@ -59,8 +66,12 @@ pub struct Project {
     options: Options,
     choices: Choices,
     optional: Vec<OptionalBuild>,
-    /// The images to ship, in the order of the draft's builds.
-    built: Vec<Local>,
+    no_build: bool,
+    no_cache: bool,
+    /// One for each of the draft's builds.
+    made: Vec<Made>,
+    /// The values of [`SOURCES`] for the present cluster, by container.
+    sources: BTreeMap<String, String>,
     /// Without built images, and without knowledge of any cluster.
     draft: Conversion,
     warned: BTreeSet<Warning>,
@@ -75,7 +86,7 @@ impl Project {
         has_cluster: bool,
     ) -> Result<Option<Self>, ApplyError> {
         let Some((first, _)) = files.first() else {
-            if args.build || args.no_build {
+            if args.build || args.no_build || args.no_cache {
                 return Err(ApplyError::NothingToBuild);
             }
             let has_none =
@@ -100,16 +111,33 @@ impl Project {
         };
         let mut choices = Choices::default();
         (choices.ships, choices.adapts_bind_mounts) = (has_cluster || args.build, has_cluster);
+        choices.uses_recipes = true;
         if args.build {
             choices.builds.extend(optional.iter().map(|it| it.service.clone()));
         }
         let draft = convert_with_choices(&input, &directory, &options, &Images::default(), &choices)?;
-        let (origin, built, warned) = (label(first), Vec::new(), BTreeSet::new());
-        Ok(Some(Self { origin, input, directory, options, choices, optional, built, draft, warned }))
+        Ok(Some(Self {
+            origin: label(first),
+            input,
+            directory,
+            options,
+            choices,
+            optional,
+            no_build: args.no_build,
+            no_cache: args.no_cache,
+            made: Vec::new(),
+            sources: BTreeMap::new(),
+            draft,
+            warned: BTreeSet::new(),
+        }))
     }
 
     fn converted(&self, options: &Options, images: &Images) -> Result<Conversion, barque_compose::Error> {
         convert_with_choices(&self.input, &self.directory, options, images, &self.choices)
+    }
+
+    pub fn name(&self) -> &str {
+        &self.draft.project
     }
 
     pub fn namespace(&self) -> &str {
@@ -183,26 +211,35 @@ impl Project {
         Ok(())
     }
 
+    /// `command` tells how to ship the images again.
     pub async fn build(&mut self, push: bool, command: &str) -> Result<(), ApplyError> {
-        if self.options.registry.is_some() {
-            self.options.images = build::for_registry(&self.draft.builds, &self.directory, push)?;
+        if self.draft.builds.is_empty() {
             return Ok(());
         }
-        for build in &self.draft.builds {
-            let id = build::for_shipping(build, &self.directory)?;
-            let repository = build.repository.rsplit('/').next().unwrap_or_default();
-            let local =
-                Local::inspect_as(&id, repository, format!("{command} in the project {}", self.draft.project)).await;
-            let local = local.map_err(|source| ApplyError::Ship { image: build.service.clone(), source })?;
-            self.built.push(Local { service: Some(build.service.clone()), ..local });
-        }
+        let recipes = recipes(&self.input, &self.directory, &self.options, &self.choices)?;
+        self.made = if self.no_build {
+            made::find_all(&recipes, &self.directory, command).await?
+        } else {
+            let settings = Settings { is_shipped: self.ships(), may_push: push, no_cache: self.no_cache };
+            made::build_all(&recipes, &self.directory, settings, command).await?
+        };
+        self.options.images =
+            self.made.iter().filter_map(|it| Some((it.service.clone(), it.pushed.clone()?))).collect();
         Ok(())
     }
 
-    pub async fn ship(&mut self, shipper: &mut Shipper<'_>) -> Result<(), ApplyError> {
-        for (build, local) in self.draft.builds.iter().zip(&self.built) {
-            let name = shipper.ship(local, &self.draft.converted.namespace).await?;
-            self.options.images.insert(build.service.clone(), name);
+    /// Decides the built services' images for one cluster, and ships those that are new.
+    pub async fn ship(&mut self, remote: &Remote, shipper: &mut Shipper<'_>) -> Result<(), ApplyError> {
+        if self.made.is_empty() {
+            return Ok(());
+        }
+        let (namespace, workloads) = (&self.draft.converted.namespace, self.live(remote).await?.workloads);
+        let held = if self.ships() { shipper.held(namespace).await? } else { Vec::new() };
+        self.sources.clear();
+        for made in &self.made {
+            let (image, sources) = made.deliver(shipper, namespace, &workloads, &held).await?;
+            self.options.images.insert(made.service.clone(), image);
+            self.sources.extend(sources.map(|it| (made.container.clone(), it)));
         }
         Ok(())
     }
@@ -253,6 +290,11 @@ impl Project {
             (options.existing, self.choices.classes) = existing::read(remote, &draft).await?;
         }
         let mut conversion = self.converted(&options, images)?;
+        for object in &mut conversion.converted.objects {
+            if let Some(sources) = self.sources.get(containers::first(object).text("name")) {
+                object["metadata"]["annotations"][SOURCES] = json!(sources);
+            }
+        }
         if let Some(remote) = remote.filter(|_| self.input.namespace.is_none())
             && existing::is_given(remote, &conversion.converted.namespace).await?
         {
@@ -287,8 +329,6 @@ fn is_deployed(workload: &Value, services: &[Value], live: &[Value]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use barque_admin::images::ShippedImage;
 use barque_admin::routes::ListImages;
 use barque_api::compose::Image;
 use barque_images::Reference;
@@ -28,6 +29,16 @@ pub struct Shipper<'a> {
 impl<'a> Shipper<'a> {
     pub fn new(cluster: &'a Cluster, namespace: &'a str, dry_run: bool) -> Self {
         Self { cluster, namespace, dry_run, names: BTreeMap::new(), descriptions: BTreeMap::new() }
+    }
+
+    pub fn note(&self, text: String) {
+        self.cluster.note(text);
+    }
+
+    /// The images of a namespace that a ready node holds.
+    pub async fn held(&self, namespace: &str) -> Result<Vec<ShippedImage>, ApplyError> {
+        let list = self.cluster.remote.call(ListImages::request(namespace.to_owned())).await?.body;
+        Ok(list.items.into_iter().filter(|it| it.is_uploaded && !it.nodes.is_empty()).collect())
     }
 
     /// Returns the shipped name.

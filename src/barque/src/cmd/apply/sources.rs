@@ -9,19 +9,26 @@ use barque_api::schema::Limits;
 use barque_api::yaml::decode_yaml_documents;
 use barque_compose::{Images, is_compose};
 use barque_process::errln;
-use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Command};
 use serde_json::Value;
 
+use super::ApplyArgs;
 use super::delivery::{Delivery, DeliveryArgs};
 use super::error::{ApplyError, unreadable};
 use super::project::{ComposeArgs, Project};
+use super::repeat::{self, Repeat};
 use crate::cmd::current_project::{ComposeFiles, environment};
-use crate::cmd::files::{MAX_FILE_BYTES, files_in, label, read_text};
+use crate::cmd::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_text};
 use crate::cmd::release::cluster::Cluster;
+use crate::cmd::remedy::{quoted, repeated};
 
 const MAX_NAME_CHARS: usize = 63;
 const TTL: &str = "ttlSecondsAfterFinished";
+/// Options of [`SourceArgs`] that are meant for one apply, or would keep a lost image from being built.
+const NOT_REPEATED: [&str; 3] = ["pull", "no_build", "no_cache"];
+/// Of the other options, only these say what is deployed. The rest wait, delete, force or skip a check.
+const ALSO_REPEATED: [&str; 2] = ["field_manager", "release"];
 
 /// Which objects.
 #[derive(Debug, Args)]
@@ -42,15 +49,19 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
-    /// The apply of these files and images, which the cluster names if it loses the images.
-    fn command(&self) -> String {
-        let files = self.filename.iter().map(|path| ("-f", path.to_string_lossy().into_owned()));
-        let images = self.delivery.ship.iter().map(|image| ("--ship", image.as_written().to_owned()));
-        let mut command = if self.recursive { "barque apply -R" } else { "barque apply" }.to_owned();
-        for (flag, value) in files.chain(self.namespace.clone().map(|it| ("-n", it))).chain(images) {
-            command += &format!(" {flag} {}", shlex::try_quote(&value).expect("an argument has no NUL"));
+    /// The apply of the same files to the same release, which the cluster names if it loses the images.
+    fn repeat(&self, project: Option<&Project>, compose: &ComposeFiles) -> Repeat {
+        let apply = ApplyArgs::augment_args(Command::new(""));
+        let others = apply.get_arguments().filter(|it| ALSO_REPEATED.contains(&it.get_id().as_str())).cloned();
+        let options = repeated(&Self::augment_args(Command::new("")).args(others), &NOT_REPEATED);
+        let texts: Vec<&str> = compose.files.iter().map(|(_, text)| text.as_str()).collect();
+        Repeat {
+            command: format!("barque apply{options}"),
+            project: project.map(|it| it.name().to_owned()),
+            directory: std::env::current_dir().ok().map(|it| it.display().to_string()),
+            reads_standard_input: self.filename.iter().any(|path| path == Path::new(STDIN)),
+            variables: repeat::variables(environment().into_keys(), &texts),
         }
-        command
     }
 }
 
@@ -144,6 +155,7 @@ pub struct Sources {
     manifests: Manifests,
     project: Option<Project>,
     delivery: Delivery,
+    repeat: Repeat,
 }
 
 impl Sources {
@@ -182,7 +194,8 @@ impl Sources {
                 errln!("Warning: {path}: {TTL} is left out, because a Job that is gone would run again");
             }
         }
-        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery, args.command()) })
+        let repeat = args.repeat(project.as_ref(), &compose);
+        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery), repeat })
     }
 
     /// Builds the images of a Compose project, and finds those of `--ship`.
@@ -192,7 +205,20 @@ impl Sources {
                 project.note_namespace(&cluster.remote);
             }
         }
-        self.delivery.prepare(clusters, &self.manifests.objects, self.project.as_mut(), push).await
+        if let Some(namespace) = self.namespace_of_contexts(clusters) {
+            self.repeat.command += &format!(" -n {}", quoted(namespace));
+        }
+        let command = self.repeat.text();
+        self.delivery.prepare(clusters, &self.manifests.objects, self.project.as_mut(), push, &command).await
+    }
+
+    /// The namespace that only the contexts give, if `-n` can name it. Another user's context may have another.
+    fn namespace_of_contexts<'a>(&self, clusters: &'a [Cluster]) -> Option<&'a str> {
+        let namespace = clusters.first()?.remote.namespace();
+        let mut named = self.manifests.objects.iter().filter_map(|it| it["metadata"]["namespace"].as_str());
+        let is_the_only_one = clusters.iter().all(|it| it.remote.namespace() == namespace)
+            && named.all(|it| it.is_empty() || it == namespace);
+        (self.project.is_none() && self.manifests.namespace.is_none() && is_the_only_one).then_some(namespace)
     }
 
     /// The objects for a cluster, once their images are shipped and pinned. Those of a Compose project also depend on

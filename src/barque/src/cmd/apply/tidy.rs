@@ -1,0 +1,46 @@
+//! Removes the images that builds replace from the user's Docker. A failure is ignored, so that it fails no apply.
+//! Nothing is forced, so an image that a container uses stays.
+
+use super::build::{query, tag};
+
+/// `None` if Docker has no such image.
+pub fn id(image: &str) -> Option<String> {
+    query(&["image", "inspect", "--format={{.Id}}", "--", image])
+}
+
+/// Removes those of these images that have lost all their names.
+pub fn remove_unnamed(ids: &[String]) {
+    for id in ids {
+        let names = query(&["image", "inspect", "--format={{len .RepoTags}} {{len .RepoDigests}}", "--", id]);
+        if names.as_deref() == Some("0 0") {
+            query(&["rmi", "--", id]);
+        }
+    }
+}
+
+/// Removes the tags that earlier builds got in the repository of a pushed image.
+pub fn remove_earlier_tags(pushed: &str) {
+    let Some((repository, latest)) = pushed.rsplit_once(':') else { return };
+    let listing = query(&["images", "--no-trunc", "--format={{.Tag}} {{.ID}}", "--", repository]).unwrap_or_default();
+    for earlier in earlier_tags(&listing, latest) {
+        query(&["rmi", "--", &format!("{repository}:{earlier}")]);
+    }
+}
+
+/// A build's tag is the start of its id. Any other is the user's.
+fn earlier_tags<'a>(listing: &'a str, latest: &str) -> Vec<&'a str> {
+    let rows = listing.lines().filter_map(|line| line.split_once(' '));
+    rows.filter(|&(name, id)| name != latest && tag(id) == Some(name)).map(|(name, _)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_tags_of_earlier_builds_go() {
+        let listing =
+            "aaaaaaaaaaaa sha256:aaaaaaaaaaaa0\nbbbbbbbbbbbb sha256:bbbbbbbbbbbb0\ncccccccccccc sha256:bbbbbbbbbbbb0";
+        assert_eq!(earlier_tags(listing, "aaaaaaaaaaaa"), ["bbbbbbbbbbbb"]);
+    }
+}
