@@ -25,6 +25,8 @@ pub const CNI_PLUGINS: Tool = Tool { name: "containernetworking-plugins", file: 
 pub const CURL: Tool = Tool { name: "curl", file: "/usr/bin/curl" };
 /// A current `dockerd`, with the containerd image store.
 pub const DOCKER: Tool = Tool { name: "docker-current", file: "docker-current/bin/dockerd" };
+/// The directory whose `cli-plugins` has Compose and buildx. As `DOCKER_CONFIG`, a link to that enables them.
+pub const DOCKER_PLUGINS: Tool = Tool { name: "docker-plugins", file: "docker-plugins/usr/libexec/docker" };
 /// The directory with the jars of the Java client fabric8. `make fabric8` fetches it, and a JDK.
 pub const FABRIC8: Tool = Tool { name: "fabric8", file: "fabric8" };
 /// faketime.

@@ -10,7 +10,7 @@ clients=$(cd "$1" && pwd)
 shift
 [ $# -gt 0 ] || set -- curl openssl systemd containernetworking-plugins e2fsprogs faketime haproxy rpm perf browser \
   kubectl kubectl-next python python-current pkilint tofu argocd rclone minio weed nginx promtool prometheus registry \
-  knot pebble traefik docker-current
+  knot pebble traefik docker-current docker-plugins
 
 failed() {
   if [ -n "${CI:-}" ]; then
@@ -89,6 +89,12 @@ knot() {
   unpack knot usr/sbin/knotd -V knot knot-dnsutils $needed
 }
 
+# Installed, buildx would become the builder of every test.
+docker_plugins() {
+  [ -x "$clients/docker-plugins/usr/libexec/docker/cli-plugins/docker-compose" ] ||
+    sh "$tools/unpack-debian.sh" "$clients/docker-plugins" docker-buildx/trixie docker-compose/trixie
+}
+
 # The tests that use images need root and Docker too, and report their absence.
 lacks_hosts() {
   [ "$(id -u)" != 0 ] || ! docker info >/dev/null 2>&1
@@ -115,6 +121,7 @@ fetch() {
     pebble) unpack pebble usr/bin/pebble -h pebble ;;
     traefik) lacks_hosts || sh "$tools/traefik-image.sh" "$clients" >/dev/null ;;
     docker-current) lacks_hosts || sh "$tools/docker-current.sh" "$clients/docker-current" ;;
+    docker-plugins) lacks_hosts || docker_plugins ;;
     postgresql) lacks_hosts || { packages mmdebstrap && sh "$tools/postgresql-image.sh" >/dev/null; } ;;
     *) echo "error: there is no tool called $1" >&2; exit 2 ;;
   esac
