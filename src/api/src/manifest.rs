@@ -42,7 +42,7 @@ pub struct RevisionDetails {
     pub is_unwatched: bool,
     /// Of a healthy revision.
     pub warnings: Vec<String>,
-    /// The uids of the Compose services that it updated, and that had not ended with code 0 before.
+    /// The uids of the Compose services that it updated, and that were running before.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub must_keep_running: Vec<String>,
 }

@@ -7,6 +7,7 @@ mod compose_data;
 mod compose_files;
 mod compose_images;
 mod compose_run;
+mod hook_settings;
 mod release_commands;
 mod releases;
 mod transactions;

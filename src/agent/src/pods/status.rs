@@ -468,7 +468,9 @@ impl Context<'_> {
     fn loading(&self) -> Option<(bool, Option<String>, Option<String>)> {
         let mut volumes = self.desired.volumes.iter().filter(|_| !self.over);
         let (claim, _) = volumes.find(|(_, volume)| super::node_volumes::is_loading(&self.desired.pod, volume))?;
-        let message = format!("the dump of claim {claim} is not loaded yet; see `barque volume backups`");
+        let namespace = self.desired.namespace();
+        let message =
+            format!("the dump of claim {claim} is not loaded yet; see `barque volume backups -n {namespace}`");
         Some((false, Some("LoadingDump".to_owned()), Some(message)))
     }
 

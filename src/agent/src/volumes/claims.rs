@@ -59,7 +59,10 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
     let told = |error: io::Error| error.to_string();
     // A Pod that has the former data is deleted, and the restore waits for that.
     if holding_restore(volume).is_some_and(|phase| phase != Phase::Switching || !node_local::shows_use(&desired.pod)) {
-        return Err("the volume is being restored from a backup; see `barque volume backups`".to_owned());
+        return Err(format!(
+            "the volume is being restored from a backup; see `barque volume backups -n {}`",
+            desired.namespace()
+        ));
     }
     if let Some(own) = own(data_dir, volume) {
         let path = own?;

@@ -475,6 +475,7 @@ fn stage_revision(
 
     let mut details = RevisionDetails::default();
     (details.is_removal, details.returns_to) = (intent.is_removal, intent.undoing.as_ref().map(|it| it.to));
+    details.must_keep_running = releases::health::exits::must_keep_running(&stage.base, &release, contents)?;
     let size = |op: &Op| if let Op::Put(_, draft) = op { draft.len() } else { 0 };
     let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put_with(&details));
     let too_large = |what: &str| {

@@ -1,7 +1,7 @@
 //! Which Compose services may end with code 0. Pure.
 //!
 //! `docker compose up --wait` fails every service that ends, unless another one awaits it. Barque makes an exception
-//! for one-time services: those that do not look like a server, and are new or had ended with 0 before.
+//! for one-time services: those that do not look like a server, and were not running before.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +26,7 @@ pub(super) fn against_ending(snapshot: &Snapshot, workload: &Record) -> Option<&
     if is_server(workload.object()) {
         return Some("a service with a port or a health check must keep running");
     }
-    is_recorded(snapshot, workload)
-        .then_some("the service had not ended with 0 before the update, so it must keep running")
+    is_recorded(snapshot, workload).then_some("the service was running before the update, so it must keep running")
 }
 
 /// Whether its file gives it a port or a health check. A one-time service that shares a server's image inherits that
@@ -73,7 +72,7 @@ pub fn must_keep_running(
         let (old, new) = (old.at("spec"), new.at("spec"));
         if !restart_policy(new).is_empty()
             && new.at("template") != old.at("template")
-            && before.get(&change.member.key()).is_some_and(|workload| is_unfinished(before, workload))
+            && before.get(&change.member.key()).is_some_and(|workload| is_running(before, workload))
         {
             uids.insert(change.member.uid.clone());
         }
@@ -81,9 +80,6 @@ pub fn must_keep_running(
     Ok(uids.into_iter().collect())
 }
 
-/// Whether it has run, and not ended with code 0.
-fn is_unfinished(snapshot: &Snapshot, workload: &Record) -> bool {
-    let restart = restart_policy(workload.object().at("spec"));
-    is_available(workload)
-        || Rollout::of(snapshot, workload).pods.iter().any(|pod| pod.has_run() && !pod.has_completed(restart))
+fn is_running(snapshot: &Snapshot, workload: &Record) -> bool {
+    is_available(workload) || Rollout::of(snapshot, workload).pods.iter().any(super::pods::Pod::is_running)
 }

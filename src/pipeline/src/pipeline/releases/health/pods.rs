@@ -84,10 +84,8 @@ impl Pod {
         !restart.is_empty() && !containers.is_empty() && containers.iter().all(|it| exit_code(it) == Some(0))
     }
 
-    /// Whether a container runs or has run.
-    pub fn has_run(&self) -> bool {
-        let has_run = |it: &Value| it.at("state").given("running").or(termination(it)).is_some();
-        self.status.list("containerStatuses").iter().any(has_run)
+    pub fn is_running(&self) -> bool {
+        self.status.list("containerStatuses").iter().any(|it| it.at("state").given("running").is_some())
     }
 
     /// How it has completed.

@@ -186,9 +186,9 @@ fn a_service_that_has_ended_is_not_healthy_while_its_predecessor_runs() {
 }
 
 #[test]
-fn an_updated_service_may_end_only_if_it_had_ended_or_never_run() {
+fn an_updated_service_may_end_only_if_it_was_not_running() {
     for (before, may_end) in
-        [(running(0), false), (ended(1), false), (ended(0), true), (blocked("ImagePullBackOff"), true)]
+        [(running(0), false), (ended(1), true), (ended(0), true), (blocked("ImagePullBackOff"), true)]
     {
         let recorded = Scene::deployment("no", 0, before.clone()).must_keep_running(&revision(2));
         let mut scene = Scene::deployment("no", SINCE, ended(0));
