@@ -84,6 +84,15 @@ impl Pod {
         !restart.is_empty() && !containers.is_empty() && containers.iter().all(|it| exit_code(it) == Some(0))
     }
 
+    pub fn is_running(&self) -> bool {
+        self.status.list("containerStatuses").iter().any(|it| it.at("state").given("running").is_some())
+    }
+
+    /// How it has completed.
+    pub fn ended(&self) -> String {
+        self.status.list("containerStatuses").first().map(|container| self.describe(container)).unwrap_or_default()
+    }
+
     /// Why it is not expected to become ready.
     pub fn failure(&self, restart: &str, now: i64) -> Option<String> {
         // Time behind a scheduling gate does not count.
