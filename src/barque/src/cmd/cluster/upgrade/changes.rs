@@ -298,6 +298,116 @@ pub const CHANGES: &[Change] = &[
         effect: "Masters and nodes replace their certificates, and masters their own kubeconfigs. The old ones stay valid.",
         remedy: "for strict clients such as Python 3.13 and fabric8, get a new kubeconfig",
     },
+    Change {
+        code: "EndedServers",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A Compose service that ends with code 0 fails its revision if it has a port or its own health check, \
+                 or was running before the update.",
+        remedy: "give a one-time task `deploy.mode: replicated-job`",
+    },
+    Change {
+        code: "ImagesComeFirst",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "An apply or rollback refuses to stop a ready Pod whose node cannot get the new image.",
+        remedy: "push the image first, or pass `--skip-image-check`",
+    },
+    Change {
+        code: "OvertakenApplies",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "An apply fails if one of the same release that began later has already been applied.",
+        remedy: "to replace the later one, repeat the command",
+    },
+    Change {
+        code: "HookSettings",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A rollback also restores the ConfigMaps and Secrets that are upgrade hooks.",
+        remedy: "if one must keep its new values, apply it outside the release",
+    },
+    Change {
+        code: "RunFirstSettings",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A ConfigMap or Secret with barque.dev/run-first that a running workload uses changes with the rest \
+                 of the release, and a rollback restores it.",
+        remedy: "if it must change first, apply it on its own",
+    },
+    Change {
+        code: "UnchangedSources",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A Compose service whose sources are unchanged keeps its image, even without a build cache. \
+                 The first apply may restart it once.",
+        remedy: "to refresh what a RUN downloads, run `barque apply --no-cache`",
+    },
+    Change {
+        code: "BuildTags",
+        from: UP_TO_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A build moves its tags in the local Docker, and an apply removes the images that it replaces.",
+        remedy: "to keep a local image, give it another tag",
+    },
+    Change {
+        code: "NoBuild",
+        from: ONLY_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "`barque apply --no-build` builds nothing, not even a service without an image.",
+        remedy: "build the image first, or drop the flag",
+    },
+    Change {
+        code: "CompressedLayers",
+        from: ONLY_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "The next deploy of a shipped image sends all its layers once more, compressed. \
+                 Both forms count towards a team's limit until the old revisions go.",
+        remedy: "raise `--image-storage` for a team that is near its limit",
+    },
+    Change {
+        code: "ImagesMakeRoom",
+        from: ONLY_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "Unneeded shipped images give way on a full disk and under disk pressure. \
+                 The first eviction waits up to 15 s for that.",
+        remedy: "to keep an image, name it in a workload, or enlarge the disk",
+    },
+    Change {
+        code: "CopyInOneZone",
+        from: ONLY_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "Shipping succeeds with a warning if no node of a second zone has room.",
+        remedy: "watch for the finding ImageCopiesLow",
+    },
+    Change {
+        code: "DrainHandover",
+        from: ONLY_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A drain waits up to 5 minutes while its node has the last copy of a shipped image.",
+        remedy: "give scripts that much time, or pass `--disable-eviction` to `kubectl drain`",
+    },
+    Change {
+        code: "UnavailablePins",
+        from: ONLY_0_4,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A pinned image that nothing supplies is the cluster's finding PinUnavailable, \
+                 and fails `barque cluster status --check`.",
+        remedy: "follow the fix that `barque cluster status` prints",
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {
