@@ -9,7 +9,7 @@ use barque_images::Reference;
 use barque_images::cached::Cached;
 use barque_images::shipped::{CHUNK_BYTES, Digest, Name};
 use barque_process::errors::chain;
-use barque_store::Snapshot;
+use barque_store::{Snapshot, Store};
 use barque_store::tables::DecodeError;
 use bytes::Bytes;
 use tokio::task::{JoinError, spawn_blocking};
