@@ -177,7 +177,7 @@ dev: dev-check packages ## Start a cluster on this machine (options: make dev AR
 ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
 	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
-clients: packages ## Fetch what tests use: kubectl, Helm, a current Python with its client and Kopf, pkilint, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, a current Docker, the image of Traefik
+clients: packages ## Fetch what tests use: kubectl, Helm, a current Python with its client and Kopf, pkilint, Argo CD, OpenTofu, rclone, HAProxy, nginx, Knot, Pebble, promtool, Chromium, CNI plugins, a current Docker with Compose and buildx, the image of Traefik
 	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS)
 
