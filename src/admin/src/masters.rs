@@ -22,6 +22,7 @@ pub fn url_of(member: &Value) -> Option<&str> {
 }
 
 /// What is remembered of one cluster.
+#[derive(Clone)]
 pub struct Masters {
     directory: PathBuf,
     /// Named by the hash of the authority's certificates.

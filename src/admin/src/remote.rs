@@ -161,6 +161,21 @@ pub struct Remote {
     certificates: Value,
 }
 
+impl Clone for Remote {
+    fn clone(&self) -> Self {
+        Self {
+            client: self.client.clone(),
+            server: self.server.clone(),
+            others: self.others.clone(),
+            responder: AtomicUsize::new(self.responder.load(Ordering::Relaxed)),
+            is_named: self.is_named,
+            masters: self.masters.clone(),
+            namespace: self.namespace.clone(),
+            certificates: self.certificates.clone(),
+        }
+    }
+}
+
 impl Remote {
     /// Reads the kubeconfig.
     ///

@@ -154,6 +154,23 @@ async fn probes(cluster: &Cluster) {
     let first = watch.expect(wait::DEADLINE).await.object;
     assert_eq!(first["spec"]["containers"][0]["image"], "db:2", "{first}");
     expect(client, &pods, "/items", json!([])).await;
+
+    // The probe stays while the command waits for a replacement that fits nowhere.
+    let mut db = deployment("db", 1, "");
+    db["spec"]["strategy"] = json!({"type": "Recreate"});
+    let container = &mut db["spec"]["template"]["spec"]["containers"][0];
+    container["image"] = json!("db:3");
+    container["resources"] = json!({"requests": {"cpu": "1000"}});
+    std::fs::write(cluster.scratch().join("app.json"), db.to_string()).unwrap();
+    let mut command = Command::new(process::barque());
+    command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig()).kill_on_drop(true);
+    let mut child = command.args(["apply", "-f", "app.json", "-n", namespace]).spawn().unwrap();
+    let db = format!("/apis/apps/v1/namespaces/{namespace}/deployments/db");
+    expect(client, &db, "/spec/template/spec/containers/0/image", json!("db:3")).await;
+    expect(client, &pods, "/items/0/spec/containers/0/image", json!("db:3")).await;
+    assert!(Command::new("kill").arg(child.id().unwrap().to_string()).status().await.unwrap().success());
+    assert_eq!(child.wait().await.unwrap().code(), Some(143));
+    expect(client, &pods, "/items", json!([])).await;
 }
 
 /// Keeps out a rollback that leaves the bad value in a ConfigMap that came before the migration.

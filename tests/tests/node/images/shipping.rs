@@ -190,7 +190,18 @@ async fn a_forgotten_ship_stops_nothing(user: &Workstation) {
     assert_has(&user.sh("barque apply -f web.json").await.fails(), "--ship tool:1");
     assert_eq!(user.image("default").await, image);
     // The Pods that checked the image go too.
-    user.until(&format!("test \"$({list})\" = '{}'", pod.trim())).await;
+    let is_alone = format!("test \"$({list})\" = '{}'", pod.trim());
+    user.until(&is_alone).await;
+
+    // Neither does a quota without room for a probe's memory, or for any Pod, let an absent image through.
+    let absent = "sed s/tool:1/tool:2/ web.json | barque apply --release web -f -";
+    for hard in ["limits.memory=0", "count/pods=1"] {
+        user.sh(&format!("kubectl create quota full --hard {hard}")).await.ok();
+        user.until("kubectl get quota full -o 'jsonpath={.status.used}' | grep .").await;
+        assert_has(&user.sh(absent).await.fails(), "cannot get tool:2");
+        user.sh("kubectl delete quota full").await.ok();
+        user.until(&is_alone).await;
+    }
 }
 
 /// The removal of a push's temporary tag would delete it.

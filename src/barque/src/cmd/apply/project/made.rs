@@ -172,7 +172,11 @@ impl Made {
             Some("of --no-build")
         } else {
             let is_unchanged = self.fingerprint.is_some() && self.fingerprint.as_deref() == running.fingerprint;
-            is_unchanged.then_some("its sources are unchanged. To replace it, pass --no-cache")
+            is_unchanged.then_some(if self.is_built {
+                "its sources are unchanged. To replace it, pass --no-cache"
+            } else {
+                "its sources are unchanged. To replace it, pass --no-cache instead of --no-build"
+            })
         }
     }
 

@@ -3,12 +3,14 @@
 //! A probe gets the image as the replacement will, with the same pull Secrets and admission. Only a workload that
 //! stops first and gets a new image is probed. Where no probe can tell, the update goes on with a warning.
 
+mod cleanup;
 pub mod plan;
 pub mod probe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use barque_admin::images::Resolution;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{Applied, Item};
 use barque_api::validation::Fields as _;
@@ -20,6 +22,7 @@ use super::cluster::Cluster;
 use super::error::ReleaseError;
 use super::objects::selects;
 use super::poll::Poll;
+use crate::cmd::apply::tags::{Lookup, tag};
 use crate::cmd::remedy::quoted;
 use plan::{Place, Tie};
 use probe::{CONCURRENCY, Outcome, Report, SLOW};
@@ -68,7 +71,7 @@ impl Probes {
                     poll.show(vec![line], |line| cluster.note(line));
                 }
             }
-            probe::delete(&cluster.remote, &kept.path).await;
+            cleanup::delete(&cluster.remote, &kept.path).await;
         }
     }
 }
@@ -192,7 +195,7 @@ impl<'a> Update<'a> {
             return Ok(());
         }
         let hint = if plan::was_shipped(pod, container) {
-            format!("It runs a shipped image now; to ship this one, apply with --ship {}. ", quoted(image))
+            format!("It runs a shipped image now; if your Docker has this one, apply with --ship {}. ", quoted(image))
         } else {
             String::new()
         };
@@ -240,6 +243,9 @@ impl<'a> Update<'a> {
             report.outcome = match report.outcome {
                 // The replacement will have the room of its predecessor.
                 Outcome::Unschedulable(why) if report.has_requests => Outcome::Untried(why),
+                Outcome::Refused(why) => {
+                    self.absence(container).await.map_or(Outcome::Refused(why), Outcome::Unreadable)
+                }
                 outcome => outcome,
             };
             if is_last || !matches!(report.outcome, Outcome::Described(_)) {
@@ -247,6 +253,17 @@ impl<'a> Update<'a> {
             }
             index += 1;
         }
+    }
+
+    /// Why neither a node nor the registry has a container's image, if the cluster knows that. Asking takes no Pod.
+    async fn absence(&self, container: &Value) -> Option<String> {
+        let (wanted, namespace) = (tag(container)?, self.workload["metadata"].text("namespace"));
+        let lookup = Lookup { namespace, objects: &[], live: &[], pull: false };
+        let found = lookup.resolve(&self.cluster.remote, std::slice::from_ref(self.workload)).await.ok()?;
+        found.into_iter().find_map(|((_, tag), _, resolution)| match resolution {
+            Resolution::Unavailable(why) if tag == wanted => Some(why),
+            _ => None,
+        })
     }
 
     /// Has the scheduler choose another node, and brings the images there. The first probe cannot stay, because it

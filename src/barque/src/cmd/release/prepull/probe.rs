@@ -13,6 +13,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::cleanup::{delete, register};
+
 /// For a node's first report about the Pod.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 const PULL_TIMEOUT: Duration = Duration::from_mins(5);
@@ -54,9 +56,13 @@ pub async fn run(
     keeps: bool,
 ) -> Result<Report, RemoteError> {
     let mut created = remote.json(Method::POST, pods, Some(&pod)).await;
-    if matches!(created, Err(RemoteError::Refused { code: 403, .. })) && resources.is_object() {
-        pod["spec"]["containers"][0]["resources"] = resources.clone();
-        created = remote.json(Method::POST, pods, Some(&pod)).await;
+    // It starts nothing, so it needs no part of a quota. A namespace may still demand a minimum.
+    let nothing = json!({"cpu": "0", "memory": "0"});
+    for resources in [&json!({"requests": nothing, "limits": nothing}), resources] {
+        if matches!(created, Err(RemoteError::Refused { code: 403, .. })) && resources.is_object() {
+            pod["spec"]["containers"][0]["resources"] = resources.clone();
+            created = remote.json(Method::POST, pods, Some(&pod)).await;
+        }
     }
     let mut pod = match created {
         Err(RemoteError::Refused { message, .. }) => {
@@ -66,8 +72,9 @@ pub async fn run(
         created => created?,
     };
     let path = format!("{pods}/{}", pod["metadata"]["name"].as_str().unwrap_or("-"));
+    register(remote, &path);
     let outcome = wait(remote, &path, &mut pod).await;
-    let has_requests = pod["spec"].list("containers").iter().any(|it| it["resources"]["requests"].is_object());
+    let has_requests = pod["spec"]["containers"][0]["resources"].entries("requests").any(|(_, amount)| amount != "0");
     let stays = keeps && !has_requests && matches!(outcome, Ok(Outcome::Described(_)));
     if !stays {
         delete(remote, &path).await;
@@ -124,13 +131,7 @@ fn outcome(status: &Value, waited: Duration) -> Option<Outcome> {
     }
 }
 
-/// A Pod that remains ends by its deadline, and the next inspection deletes it.
-pub async fn delete(remote: &Remote, path: &str) {
-    let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "gracePeriodSeconds": 0});
-    drop(remote.json(Method::DELETE, path, Some(&options)).await);
-}
-
-/// Deletes those that interrupted commands have left.
+/// Deletes those that killed commands have left.
 pub async fn delete_ended(remote: &Remote, pods: &str) {
     delete(remote, &format!("{pods}?labelSelector={}&fieldSelector=status.phase%3DFailed", Inspection::LABEL)).await;
 }
