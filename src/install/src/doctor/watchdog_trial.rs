@@ -28,9 +28,15 @@ pub enum WatchdogTestError {
     NoNode,
     #[error("the test needs root")]
     NotRoot,
-    #[error("the watchdog is armed for Pods under a fencing lease; run `kubectl drain {0} --ignore-daemonsets` first")]
+    #[error(
+        "the watchdog is armed for Pods under a fencing lease; \
+         run `kubectl drain {0} --ignore-daemonsets --delete-emptydir-data` first"
+    )]
     Armed(String),
-    #[error("Pods still run here ({}); run `kubectl drain {node} --ignore-daemonsets` first", pods.join(", "))]
+    #[error(
+        "Pods still run here ({}); run `kubectl drain {node} --ignore-daemonsets --delete-emptydir-data` first",
+        pods.join(", ")
+    )]
     NotDrained { node: String, pods: Vec<String> },
     #[error("cannot tell which Pods run here")]
     Engine(#[source] AgentError),

@@ -2,6 +2,7 @@
 
 use barque_tests::cluster::is_ready;
 use barque_tests::hosts::Plan;
+use barque_tests::site::assert_has;
 use serde_json::json;
 
 use super::workstation::{Workstation, on};
@@ -11,13 +12,17 @@ const DISK: &str = "/var/lib/barque-agent";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn builds_leave_nothing_behind_and_an_unused_image_goes_before_a_pod() {
-    let Some(user) = Workstation::launch(Plan { data_disks: true, ..Plan::default() }).await else { return };
+    // Docker's disk is the machine's, which may be nearly full.
+    let config = "{eviction: {hard: {imagefs.available: 0, imagefs.inodesFree: 0}}, imageGc: {enabled: false}}";
+    let plan = Plan { data_disks: true, agent_config: Some(config.to_owned()), ..Plan::default() };
+    let Some(user) = Workstation::launch(plan).await else { return };
     user.write_project("shop", json!({"build": ".", "deploy": on("h2")}));
     user.sh("kubectl cordon h4").await.ok();
     for page in ["one", "two", "three"] {
         user.write("page", page);
         user.sh("barque apply").await.ok();
     }
+    assert_has(&user.sh("printf four >page; barque apply 2>&1").await.ok(), "Using cache");
     assert_eq!(user.sh("docker images --quiet --filter dangling=true").await.ok(), "");
 
     // It holds more than 1% of the threshold, and so is worth evicting.
@@ -40,5 +45,5 @@ async fn builds_leave_nothing_behind_and_an_unused_image_goes_before_a_pod() {
     user.hosts().until("h2", &format!("test -z \"$({files})\"")).await;
     let bystander = user.cluster.get("bystander").await;
     assert!(is_ready(&bystander), "{bystander}");
-    user.serves("shop", "h2", "three").await;
+    user.serves("shop", "h2", "four").await;
 }

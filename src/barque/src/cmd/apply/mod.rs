@@ -17,7 +17,7 @@ mod repeat;
 mod request;
 mod shipping;
 mod sources;
-pub mod tags;
+mod tags;
 mod tidy;
 
 use barque_admin::remote::RemoteArgs;

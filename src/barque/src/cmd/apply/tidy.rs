@@ -1,6 +1,9 @@
 //! Removes the images that builds replace from the user's Docker. A failure is ignored, so that it fails no apply.
 //! Nothing is forced, so an image that a container uses stays.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+
 use super::build::{query, tag};
 
 /// `None` if Docker has no such image.
@@ -8,14 +11,29 @@ pub fn id(image: &str) -> Option<String> {
     query(&["image", "inspect", "--format={{.Id}}", "--", image])
 }
 
-/// Removes those of these images that have lost all their names.
-pub fn remove_unnamed(ids: &[String]) {
-    for id in ids {
-        let names = query(&["image", "inspect", "--format={{len .RepoTags}} {{len .RepoDigests}}", "--", id]);
-        if names.as_deref() == Some("0 0") {
-            query(&["rmi", "--", id]);
+/// Removes those of the `replaced` images that have lost all their names, with the steps that no `built` image has.
+///
+/// The classic builder's cache consists of such steps. Left to itself, the containerd image store would remove the
+/// shared ones too.
+pub fn remove_unnamed(replaced: &[String], built: &[String]) {
+    let kept = LazyCell::new(|| built.iter().flat_map(|id| steps(id)).collect::<BTreeSet<String>>());
+    for id in replaced {
+        for step in steps(id) {
+            if kept.contains(&step) || !is_unnamed(&step) || query(&["rmi", "--no-prune", "--", &step]).is_none() {
+                break;
+            }
         }
     }
+}
+
+fn is_unnamed(id: &str) -> bool {
+    query(&["image", "inspect", "--format={{len .RepoTags}} {{len .RepoDigests}}", "--", id]).as_deref() == Some("0 0")
+}
+
+/// An image, and then those that it was built on, as far as Docker has them.
+fn steps(id: &str) -> Vec<String> {
+    let history = query(&["history", "--quiet", "--no-trunc", "--", id]).unwrap_or_default();
+    history.lines().filter(|line| line.starts_with("sha256:")).map(str::to_owned).collect()
 }
 
 /// Removes the tags that earlier builds got in the repository of a pushed image.

@@ -56,11 +56,11 @@ pub async fn build_all(
     let names = recipes.iter().flat_map(|it| it.tags.iter().cloned().chain([build::local_name(it)]));
     let mut replaced: Vec<String> = names.filter_map(|name| tidy::id(&name)).collect();
     replaced.dedup();
-    let (mut all, mut earlier) = (Vec::new(), BTreeMap::new());
+    let (mut all, mut earlier, mut ids) = (Vec::new(), BTreeMap::new(), Vec::new());
     for recipe in recipes {
         let before = Listing::of(recipe, directory);
         let built = build::build(recipe, directory, settings)?;
-        replaced.retain(|id| *id != built.id);
+        ids.push(built.id.clone());
         let mut made = Made { is_built: true, is_forced: settings.no_cache, ..Made::of(recipe) };
         made.fingerprint =
             before.and_then(|before| fingerprint::of(recipe, directory, &before, &earlier, built.uses_local_images));
@@ -72,9 +72,11 @@ pub async fn build_all(
         }
         all.push(made);
     }
+    // An unchanged image is not worth a question to Docker.
+    replaced.retain(|id| !ids.contains(id));
     // Last to first, because one may be the base of another.
     replaced.reverse();
-    tidy::remove_unnamed(&replaced);
+    tidy::remove_unnamed(&replaced, &ids);
     for made in all.iter().filter(|_| settings.may_push) {
         if let Some(image) = &made.pushed {
             build::push(&made.service, image)?;

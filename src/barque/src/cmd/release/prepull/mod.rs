@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use barque_admin::images::Resolution;
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::ResolveTag;
 use barque_admin::routes::releases::{Applied, Item};
 use barque_api::validation::Fields as _;
 use futures::StreamExt as _;
@@ -22,7 +23,6 @@ use super::cluster::Cluster;
 use super::error::ReleaseError;
 use super::objects::selects;
 use super::poll::Poll;
-use crate::cmd::apply::tags::{Lookup, tag};
 use crate::cmd::remedy::quoted;
 use plan::{Place, Tie};
 use probe::{CONCURRENCY, Outcome, Report, SLOW};
@@ -257,13 +257,11 @@ impl<'a> Update<'a> {
 
     /// Why neither a node nor the registry has a container's image, if the cluster knows that. Asking takes no Pod.
     async fn absence(&self, container: &Value) -> Option<String> {
-        let (wanted, namespace) = (tag(container)?, self.workload["metadata"].text("namespace"));
-        let lookup = Lookup { namespace, objects: &[], live: &[], pull: false };
-        let found = lookup.resolve(&self.cluster.remote, std::slice::from_ref(self.workload)).await.ok()?;
-        found.into_iter().find_map(|((_, tag), _, resolution)| match resolution {
-            Resolution::Unavailable(why) if tag == wanted => Some(why),
-            _ => None,
-        })
+        let namespace = self.workload["metadata"].text("namespace").to_owned();
+        let request = ResolveTag::request(namespace, plan::query(self.workload, container));
+        // The cluster refuses to resolve what is no tag.
+        let resolution = self.cluster.remote.call(request).await.ok()?.body;
+        if let Resolution::Unavailable(why) = resolution { Some(why) } else { None }
     }
 
     /// Has the scheduler choose another node, and brings the images there. The first probe cannot stay, because it

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use barque_admin::images::{TagQuery, TagSource};
 use barque_api::uniqueness::forbids_surge;
 use barque_api::validation::Fields as _;
 use barque_compose::Inspection;
@@ -150,6 +151,20 @@ pub fn probe(workload: &Value, container: &Value, place: Place<'_>) -> Value {
         spec["affinity"]["nodeAffinity"] = json!({REQUIRED: {"nodeSelectorTerms": terms}});
     }
     pod
+}
+
+/// Asks for a container's image as the workload's Pods would. The workload has its defaults.
+pub fn query(workload: &Value, container: &Value) -> TagQuery {
+    let (mut query, template) = (TagQuery::default(), template(workload));
+    container.text("image").clone_into(&mut query.image);
+    template.text("serviceAccountName").clone_into(&mut query.service_account);
+    query.pull_secrets = template.list("imagePullSecrets").iter().map(|it| it.text("name").to_owned()).collect();
+    query.source = match container.text("imagePullPolicy") {
+        "Never" => TagSource::Never,
+        "Always" => TagSource::Always,
+        _ => TagSource::IfNotPresent,
+    };
+    query
 }
 
 /// Whether a replacement must start on its predecessor's node.
