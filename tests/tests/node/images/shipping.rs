@@ -211,7 +211,7 @@ async fn an_image_without_a_tag_is_saved(user: &Workstation) {
     let (output, events) = with_events(user, &format!("barque image ship -n untagged {id}")).await;
     let image = output.ok();
     assert!(events.iter().any(|it| it == "save"), "{events:?}");
-    user.sh(&format!("barque image remove {} && docker rmi {id}", image.trim())).await.ok();
+    user.sh(&format!("barque image remove {} && docker rmi --no-prune {id}", image.trim())).await.ok();
 }
 
 async fn a_team_ships_within_its_limit(user: &Workstation) {
