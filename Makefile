@@ -486,7 +486,7 @@ bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as r
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) node $(ARGS)
 
-bench-pod-start: packages clients ## Count the writes, Docker calls and programs of a Pod's start, as root (BARQUE_BIN=file, ARGS="--pods 20")
+bench-pod-start: packages clients ## Count the writes, Docker calls and programs of a Pod's start, as root (BARQUE_BIN=file, ARGS="--pods 40")
 ifndef BARQUE_BIN
 	$(call compile,--bin barque)
 endif

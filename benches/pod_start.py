@@ -203,7 +203,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("barque", help="the binary to measure")
     parser.add_argument("dir", type=pathlib.Path, help="the cluster's directory, on a disk; a cluster in it is deleted")
-    parser.add_argument("--pods", type=int, default=10, help="starts to count on each node (default: %(default)s)")
+    parser.add_argument("--pods", type=int, default=20, help="starts to count on each node (default: %(default)s)")
     parser.add_argument("--neighbours", type=int, default=30, help="Pods that fill the node (default: %(default)s)")
     parser.add_argument("--measure", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()

@@ -144,7 +144,8 @@ impl<'a> Update<'a> {
         // Several replicas must stay spread.
         let keeps = tie == Tie::Free && serving.len() == 1 && self.workload["spec"]["replicas"] == 1;
         let keeps = keeps && has_several_nodes(remote).await;
-        let attempts: Vec<_> = serving.keys().map(|node| self.attempt(node, keeps)).collect();
+        let places = serving.keys().map(|node| if tie == Tie::Free { Place::On(node) } else { Place::TiedTo(node) });
+        let attempts: Vec<_> = places.map(|place| self.attempt(place, keeps)).collect();
         let attempts: Vec<_> = futures::stream::iter(attempts).buffered(CONCURRENCY).collect().await;
         let (mut kept, mut failed) = (None, BTreeMap::new());
         for (node, attempt) in serving.keys().zip(attempts) {
@@ -235,11 +236,11 @@ impl<'a> Update<'a> {
     }
 
     /// Brings the images to a node, one after the other.
-    async fn attempt(&self, node: &str, keeps: bool) -> Result<Attempt<'a>, RemoteError> {
+    async fn attempt(&self, place: Place<'_>, keeps: bool) -> Result<Attempt<'a>, RemoteError> {
         let mut index = 0;
         loop {
             let (container, is_last) = (self.containers[index], index + 1 == self.containers.len());
-            let mut report = self.probe(container, Place::On(node), keeps && is_last).await?;
+            let mut report = self.probe(container, place, keeps && is_last).await?;
             report.outcome = match report.outcome {
                 // The replacement will have the room of its predecessor.
                 Outcome::Unschedulable(why) if report.has_requests => Outcome::Untried(why),
@@ -271,7 +272,7 @@ impl<'a> Update<'a> {
         if !matches!(found.outcome, Outcome::Described(_)) {
             return Ok(found);
         }
-        let report = self.attempt(&found.node, true).await?.report;
+        let report = self.attempt(Place::On(&found.node), true).await?.report;
         Ok(if matches!(report.outcome, Outcome::Described(_) | Outcome::Unreadable(_)) { report } else { found })
     }
 }

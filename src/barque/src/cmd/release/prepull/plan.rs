@@ -112,6 +112,8 @@ pub fn kept_claims<'a>(workload: &Value, pod: &'a Value) -> Vec<&'a str> {
 #[derive(Clone, Copy)]
 pub enum Place<'a> {
     On(&'a str),
+    /// The same, even if it is cordoned, because the replacement can go nowhere else.
+    TiedTo(&'a str),
     /// Any other node that has room for the replacement.
     Except(&'a [&'a str]),
 }
@@ -129,6 +131,11 @@ pub fn probe(workload: &Value, container: &Value, place: Place<'_>) -> Value {
     }
     let (operator, nodes) = match place {
         Place::On(node) => ("In", vec![node]),
+        Place::TiedTo(node) => {
+            let cordon = json!({"key": "node.kubernetes.io/unschedulable", "operator": "Exists"});
+            spec["tolerations"] = template.list("tolerations").iter().cloned().chain([cordon]).collect();
+            ("In", vec![node])
+        }
         Place::Except(nodes) => {
             spec["containers"][0]["resources"] = container.given("resources").cloned().unwrap_or_else(|| json!({}));
             ("NotIn", nodes.to_vec())
