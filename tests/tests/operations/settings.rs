@@ -148,7 +148,7 @@ async fn a_refused_import_names_one_that_works(site: &Site) {
     site.sh("h3", "echo 'admission: {podSecurity: {enforce: restricted}}' >>/etc/barque/server.yaml").await.ok();
     let refusal = site.sh("h3", &format!("{CONFIG} import {}", server("h1"))).await.fails();
     let remedy = refusal.split('`').nth(1).unwrap_or_else(|| panic!("no command in: {refusal}"));
-    assert!(remedy.ends_with(&server("h1")), "{refusal}");
+    assert!(remedy.ends_with(&format!("--server {}", site.hosts.url("h1"))), "{refusal}");
     site.until("h3", remedy).await;
     site.sh("h3", "! grep restricted /etc/barque/server.yaml").await.ok();
     assert_has(&site.sh("h3", &format!("{CONFIG} get")).await.ok(), "enforce: baseline");
