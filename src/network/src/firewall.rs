@@ -303,18 +303,72 @@ pub(crate) async fn remove(cluster: &str) -> Result<(), NetworkError> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{TcpListener, TcpStream};
+    use std::process::Command;
+
+    use barque_model::typed::from_value;
+    use serde_json::json;
+
     use super::*;
+    use crate::kernel::program;
     use crate::rules::pods;
+    use crate::services::SERVICE_NAME;
+
+    /// Moves this thread into a new network namespace.
+    async fn isolated() -> Option<Firewall> {
+        let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
+        let dns = ([169, 254, 32, 1].into(), "169.254.32.1:5353".parse().unwrap());
+        barque_prerequisites::check(isolated && nft::check().await.is_ok(), "root and nftables")
+            .then(|| Firewall::new("c", Site { node: "a".into(), zone: None, bridge: None, dns }))
+    }
+
+    fn service_with(endpoints: usize) -> Arc<Services> {
+        let metadata = json!({"name": "web", "labels": {SERVICE_NAME: "web"}});
+        let service = json!({"metadata": metadata, "spec": {"clusterIP": "10.0.0.99", "ports": [{"port": 80}]}});
+        let endpoints: Vec<_> = (1..=endpoints).map(|it| json!({"addresses": [format!("10.0.0.{it}")]})).collect();
+        let slice =
+            json!({"metadata": metadata, "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": endpoints});
+        Arc::new(Services::new(
+            std::iter::once(Arc::new(from_value(service).unwrap())),
+            std::iter::once(Arc::new(from_value(slice).unwrap())),
+        ))
+    }
+
+    /// Keeps out the refusal of a SYN that is between two lookups when a transaction commits.
+    #[tokio::test]
+    async fn no_connection_is_refused_while_endpoints_change() {
+        let Some(mut firewall) = isolated().await else { return };
+        let loopback = "link set lo up\naddress add 10.0.0.1/24 dev lo\n";
+        program::run(Command::new("ip").args(["-batch", "-"]), loopback).await.unwrap();
+        firewall.set_services(&service_with(3));
+        firewall.apply().await.unwrap();
+        let (server, changing) = (TcpListener::bind("0.0.0.0:8080").unwrap(), Arc::new(()));
+        let is_changing = Arc::downgrade(&changing);
+        let client = std::thread::spawn(move || {
+            let mut served = 0;
+            while is_changing.strong_count() > 0 {
+                let stream = TcpStream::connect("10.0.0.99:80").unwrap();
+                // A reset frees the port at once.
+                socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+                drop((stream, server.accept().unwrap()));
+                served += 1;
+            }
+            served
+        });
+        for change in 0..400 {
+            firewall.set_services(&service_with(2 + change % 2));
+            // A restarted agent replaces the table.
+            firewall.installed = change % 20 != 0;
+            firewall.apply().await.unwrap();
+        }
+        drop(changing);
+        assert!(client.join().unwrap() > 0);
+    }
 
     /// Keeps out an `iptables -S` after each change of a Pod or a Service.
     #[tokio::test]
     async fn only_foreign_transactions_cause_a_listing_of_iptables() {
-        let isolated = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok();
-        if !barque_prerequisites::check(isolated && nft::check().await.is_ok(), "root and nftables") {
-            return;
-        }
-        let dns = ([169, 254, 32, 1].into(), "169.254.32.1:5353".parse().unwrap());
-        let mut firewall = Firewall::new("c", Site { node: "a".into(), zone: None, bridge: None, dns });
+        let Some(mut firewall) = isolated().await else { return };
         firewall.apply().await.unwrap();
         let before = firewall.foreign_generation().unwrap();
         for ranges in [["10.244.0.0/24", "fd44::/64"], ["10.244.1.0/24", "fd44:0:0:1::/64"]] {

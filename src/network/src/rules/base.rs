@@ -114,7 +114,7 @@ fn destination_nat(out: &mut Fragment, site: &Site, base: &Base) {
     let by_port = both(|ip| format!("{} meta l4proto . th dport vmap @ports/{ip}", to_node(ip)));
     let whole = both(|ip| format!("{ip} daddr vmap @all-ports/{ip}"));
     out.chain("services", &[whole, by_address, by_port].concat());
-    let mut rules = vec![hook("nat", "prerouting", -100)];
+    let mut rules = Vec::new();
     if let Some(plan) = &base.plan
         && let Some(mesh) = &plan.wireguard
     {
@@ -123,8 +123,12 @@ fn destination_nat(out: &mut Fragment, site: &Site, base: &Base) {
         rules.push(format!("{ip} daddr {own} udp dport {{ {first}, {second} }} accept"));
     }
     rules.extend(both(|ip| format!("{ip} daddr != {} goto services", ip.loopback())));
-    out.chain("nat-prerouting", &rules);
-    out.chain("nat-output", &[hook("nat", "output", -100), "goto services".to_owned()]);
+    // A transaction can commit between a packet's lookups, and take away the endpoints that the first has chosen.
+    // Untranslated, the connection would be refused. The kernel runs the next NAT hook for it, with the new rules.
+    for (suffix, priority) in [("", -100), ("-retry", -99)] {
+        out.chain(format!("nat-prerouting{suffix}"), &[&[hook("nat", "prerouting", priority)], &rules[..]].concat());
+        out.chain(format!("nat-output{suffix}"), &[hook("nat", "output", priority), "goto services".to_owned()]);
+    }
 
     let on_bridge = site.bridge.iter().map(|bridge| format!("iifname \"{}\"", identifier(bridge)));
     let clients = on_bridge.chain(["fib saddr type local".to_owned()]);
