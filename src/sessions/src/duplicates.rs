@@ -136,9 +136,10 @@ async fn facts(inner: &Inner, active: &Active, node: &str, machine: &MachineIden
     if recorded.as_ref().is_none_or(|recorded| machine.continues(recorded)) {
         return Facts { recorded, ..Facts::default() };
     }
+    // The index may be being rebuilt, and this thread serves heartbeats.
+    let objects = || barque_store::aside(|| active.objects_of(node)).1;
     let may_be_writing = Standing::of(&record, epoch) != Standing::Settled
-        // The index may be being rebuilt, and this thread serves heartbeats.
-        || barque_store::aside(|| active.objects_of(node)).1.iter().any(|pod| &*pod.key().resource == PODS && twins::may_be_writing(&snapshot, pod));
+        || objects().iter().any(|pod| &*pod.key().resource == PODS && twins::may_be_writing(&snapshot, pod));
     drop(snapshot);
     let responds = machines::responds(&record).await;
     let leading_for = inner.liveness.leading_for();

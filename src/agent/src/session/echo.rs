@@ -47,7 +47,11 @@ impl Echo {
 
     /// Something has to come within this time, unless something is awaited already.
     pub fn expect(&self, timeout: Duration) {
-        self.0.send_if_modified(|awaited| awaited.is_none() && awaited.replace(timeout).is_none());
+        self.0.send_if_modified(|awaited| {
+            let is_first = awaited.is_none();
+            awaited.get_or_insert(timeout);
+            is_first
+        });
     }
 
     /// Completes when a response is overdue. Only time in which this is polled counts, so it must be kept.

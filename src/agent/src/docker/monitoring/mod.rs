@@ -72,7 +72,7 @@ impl DockerRuntime {
             }
             self.shared.metrics.retain_pods(|uid| self.workers.lock().contains_key(uid));
             let period = if self.monitor.report.lock().is_some() { REPORT_PERIOD } else { FIRST_PERIOD };
-            tick::sleep(period).await;
+            tick::sleep(period.saturating_sub(begun.elapsed())).await;
         }
     }
 
