@@ -230,7 +230,8 @@ impl Scope<'_> {
     fn protection(&self, ingress: &Object) -> Option<Flaw> {
         let addon = Addon::of(self.snapshot)?;
         let why = addon.warning(ingress)?;
-        Some(if addon.is_strict() { Flaw::Outage(why) } else { Flaw::Warning(why) })
+        let is_refused = addon.is_strict() && addon.gap(ingress).is_some();
+        Some(if is_refused { Flaw::Outage(why) } else { Flaw::Warning(why) })
     }
 
     fn backend(&self, namespace: &str, backend: &Value) -> Option<Flaw> {

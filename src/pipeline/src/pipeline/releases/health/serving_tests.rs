@@ -146,6 +146,28 @@ fn a_claim_is_bound_unless_it_waits_for_a_consumer() {
 }
 
 #[test]
+fn an_ingress_fails_only_if_the_add_on_refuses_its_requests() {
+    let pod = json!({"spec": {"containers": [{"env": [{"name": "BARQUE_STRICT"}]}]}});
+    let addon = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "barque"}}, "spec": {"template": pod}});
+    let ingress = |path: &str, annotations: Value| {
+        let rule = json!({"host": "a.test", "http": {"paths": [{"path": path, "pathType": "Prefix"}]}});
+        json!({"metadata": {"annotations": annotations}, "spec": {"rules": [rule]},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}})
+    };
+    for (middleware, expected) in
+        [("retry@file", "warns: admin: it restricts only HTTPS"), ("typo", "waits: its restrictions are not enforced")]
+    {
+        let restricted = json!({"traefik.ingress.kubernetes.io/router.middlewares": middleware,
+            "traefik.ingress.kubernetes.io/router.entrypoints": "websecure"});
+        Scene::default()
+            .with(DEPLOYMENTS, "kube-system/traefik", addon.clone())
+            .with("ingresses.networking.k8s.io", "admin", ingress("/admin", restricted))
+            .with("ingresses.networking.k8s.io", "root", ingress("/", json!({})))
+            .check(expected);
+    }
+}
+
+#[test]
 fn a_refusal_has_the_compose_lines_that_fix_it() {
     let service = json!({"spec": {"ports": [{"port": 80, "protocol": "TCP", "targetPort": 3000}]},
         "metadata": {"name": "web-published", "namespace": "shop", "labels": {"app.kubernetes.io/part-of": "shop"}}});
