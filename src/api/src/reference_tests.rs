@@ -5,28 +5,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::kinds;
-use crate::resource::{ALL_METADATA, Column, Registry, Resource, Verb};
-use crate::table::default_columns;
+use crate::resource::{ALL_METADATA, Registry, Resource};
 
 const BEGIN: &str = "<!-- kinds: begin -->\n";
 const END: &str = "<!-- kinds: end -->";
-
-fn verbs(row: &Resource) -> String {
-    let ordinary = Verb::ALL.iter().all(|verb| row.verbs.contains(verb));
-    if ordinary {
-        return "all".to_owned();
-    }
-    if Verb::ALL.iter().filter(|verb| **verb != Verb::DeleteCollection).all(|verb| row.verbs.contains(verb)) {
-        return "all but deletecollection".to_owned();
-    }
-    row.verbs.iter().map(|verb| verb.as_str()).collect::<Vec<_>>().join(", ")
-}
-
-/// Whether its table shows more than every object has.
-fn has_columns(row: &Resource) -> bool {
-    let names = |columns: &[Column]| columns.iter().map(|column| column.name.to_string()).collect::<Vec<_>>();
-    names(&row.columns) != names(&default_columns())
-}
 
 /// Where a kind leaves the common path.
 fn deviations(registry: &Registry, row: &Resource) -> String {
@@ -51,26 +33,18 @@ fn deviations(registry: &Registry, row: &Resource) -> String {
 }
 
 fn table() -> String {
-    let mut text = String::from(
-        "| group/version | kind | resource | short | categories | scope | verbs | subresources | field selectors \
-         | columns | deviations |\n|---|---|---|---|---|---|---|---|---|---|---|\n",
-    );
+    let mut text =
+        String::from("| group/version | kind | subresources | field selectors | notes |\n|---|---|---|---|---|\n");
     let registry = kinds::builtin();
     for row in registry.rows() {
         let list = |items: Vec<&str>| items.join(", ");
         writeln!(
             text,
-            "| {} | {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
+            "| {} | {} | {} | {} | {} |",
             row.api_version(),
             row.kind,
-            row.plural,
-            list(row.short_names.iter().map(AsRef::as_ref).collect()),
-            list(row.categories.iter().map(AsRef::as_ref).collect()),
-            if row.namespaced { "namespace" } else { "cluster" },
-            verbs(row),
             list(row.subresources.iter().map(|s| s.name.as_ref()).collect()),
             list(row.strategy.field_names.to_vec()),
-            if has_columns(row) { "yes" } else { "no" },
             deviations(&registry, row),
         )
         .expect("texts can be written to");
