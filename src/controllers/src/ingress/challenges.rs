@@ -4,7 +4,8 @@ use barque_api::Object;
 use barque_store::Snapshot;
 use serde_json::{Value, json};
 
-use super::manifests::{CONFIG_MAPS, MANAGED_BY, NAME, NAME_LABEL, NAMESPACE};
+use super::ca;
+use super::manifests::{MANAGED_BY, NAME, NAME_LABEL, NAMESPACE};
 use crate::deployment::template_hash;
 
 /// The environment variable that marks a Pod as having the route.
@@ -48,12 +49,10 @@ pub const ROUTE: &str = r"    acme-headers:
       forwardingTimeouts: {dialTimeout: 3s, responseHeaderTimeout: 10s}
 ";
 
-/// The `env` entry of a Pod with the route. Traefik reads the route and the cluster's CA only when it
-/// starts, so the value follows the CA: a rotation replaces the Pods at the controller's next resync.
+/// The `env` entry of a Pod with the route, which Traefik reads only when it starts. Released versions compute the
+/// same value, so an upgrade replaces no Pod.
 pub fn marker(snapshot: &Snapshot) -> Value {
-    let bundle = snapshot.find(CONFIG_MAPS, NAMESPACE, "kube-root-ca.crt");
-    let ca = bundle.map(|record| record.object().text(&["data", "ca.crt"]));
-    json!({"name": MARKER, "value": template_hash(&json!(ca), None)})
+    json!({"name": MARKER, "value": template_hash(&json!(ca::bundle(snapshot)), None)})
 }
 
 /// Whether Traefik is serving, with the challenge route on every replica that gets requests.

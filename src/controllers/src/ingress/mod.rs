@@ -2,6 +2,7 @@
 //! when they are changed or deleted, and removes them when it is disabled.
 //! Fields that the manifests do not set belong to users.
 
+mod ca;
 mod challenges;
 mod compat;
 mod guards;
@@ -119,6 +120,7 @@ impl Controller for Installer {
                 "nodes",
                 BINDINGS,
                 BUDGETS,
+                "configmaps/kube-root-ca.crt",
                 "configmaps/traefik",
                 DEFINITIONS,
                 "deployments.apps/traefik",
@@ -147,6 +149,7 @@ impl Controller for Installer {
                 eligible_zone(previous) != eligible_zone(&event.record)
             }
             ("nodes", _) => true,
+            (CONFIG_MAPS, _) if key.object == ObjectName::new(NAMESPACE, ca::BUNDLE) => true,
             _ => [NAME, GATEWAY_CLASSES].contains(&&*key.object.name) || RESOURCES.contains(&&*key.object.name),
         };
         if relevant { self.always() } else { Vec::new() }
@@ -178,7 +181,10 @@ fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatu
         is_strict,
         has_definitions: RESOURCES.into_iter().all(is_defined),
     };
-    let all = manifests::all(options, &additions, &Placement::of(snapshot));
+    let mut all = manifests::all(options, &additions, &Placement::of(snapshot));
+    if let Some(deployment) = all.iter_mut().find(|it| it.resource == DEPLOYMENTS) {
+        ca::follow(snapshot, &mut deployment.object);
+    }
     // Mixing with a user's own Traefik would break both, and could grant it access to all Secrets.
     for manifest in &all {
         if let Some(record) = stored(snapshot, manifest).filter(|record| !is_managed(record)) {

@@ -125,15 +125,21 @@ fn challenges_are_answered_once_every_ready_replica_has_the_route() {
 }
 
 #[test]
-fn a_new_ca_restarts_traefik_only_if_it_has_the_route() {
+fn a_new_ca_restarts_traefik_but_an_upgrade_does_not() {
     for acme in [false, true] {
-        let features = IngressFeatures { defaults: Defaults::V3, acme };
-        let mut cluster = cluster_with(features);
+        let mut cluster = cluster_with(IngressFeatures { defaults: Defaults::V3, acme });
+        let metadata = json!({"name": ca::BUNDLE, "namespace": NAMESPACE});
+        cluster.create(CONFIG_MAPS, json!({"metadata": metadata, "data": {"ca.crt": "old"}}));
         add_node(&mut cluster, "a1", "a", None);
-        let metadata = json!({"name": "kube-root-ca.crt", "namespace": NAMESPACE});
-        cluster.create(CONFIG_MAPS, json!({"metadata": metadata, "data": {"ca.crt": "another"}}));
-        let plan = controller(features).reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME));
-        assert_eq!(plan.writes.len(), usize::from(acme));
+        let mut before = template(&cluster);
+        assert_eq!(before["metadata"]["annotations"], Value::Null);
+        // As a release has left it.
+        cluster.patch(DEPLOYMENTS, NAMESPACE, NAME, json!({"metadata": {"annotations": null}}));
+        for (bundle, restarts) in [("old", false), ("old new", true), ("new", true), ("new", false)] {
+            cluster.patch(CONFIG_MAPS, NAMESPACE, ca::BUNDLE, json!({"data": {"ca.crt": bundle}}));
+            cluster.settle();
+            assert_eq!(std::mem::replace(&mut before, template(&cluster)) != before, restarts, "{bundle}");
+        }
     }
 }
 

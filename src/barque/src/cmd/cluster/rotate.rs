@@ -118,6 +118,7 @@ pub async fn whole_ca(connection: &RemoteArgs, output: Output) -> Result<(), Box
                     "next step: replace the copies of kubeconfigs, grant access again, create new join tokens, and \
                      give ca.crt to load balancers, Prometheus and other clients",
                 );
+                output.note("next step: restart the workloads that call the API, such as operators");
                 check_off_site(&remote, output).await;
                 return Ok(());
             }
