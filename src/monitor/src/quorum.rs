@@ -65,7 +65,7 @@ impl PreviousRun {
 
 #[derive(Clone)]
 struct Loss {
-    /// The last confirmation, or this process' start.
+    /// Since when this process has run without a confirmation.
     noticed: Instant,
     /// How long it had lasted by then; `None` if the master never had a quorum.
     before: Option<Duration>,
@@ -73,6 +73,12 @@ struct Loss {
 }
 
 impl Loss {
+    /// It is found after [`MIN_GAP`]. For any time beyond that the process was paused, and tried no peer.
+    fn after(silence: Duration) -> Self {
+        let before = Some(silence.saturating_sub(MIN_GAP));
+        Self { noticed: Instant::now() - MIN_GAP, before, notified: BTreeSet::new() }
+    }
+
     fn age(&self) -> Option<Duration> {
         Some(self.before? + self.noticed.elapsed())
     }
@@ -141,7 +147,7 @@ impl QuorumWatch {
             let is_late = timeout(MIN_GAP, confirmations.changed()).await.is_err();
             // A process that was paused finds a confirmation waiting.
             if last.elapsed() >= MIN_GAP {
-                let loss = Loss { noticed: last, before: Some(Duration::ZERO), notified: BTreeSet::new() };
+                let loss = Loss::after(last.elapsed());
                 self.current.send_modify(|current| *current = current.take().or(Some(loss)));
             }
             if is_late {
@@ -254,6 +260,14 @@ impl QuorumWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Keeps out a critical alert from a master that has just resumed beside a healthy quorum.
+    #[test]
+    fn a_pause_counts_toward_the_gap_but_not_toward_its_message() {
+        let loss = Loss::after(10 * SEND_AFTER);
+        assert!(loss.age() >= Some(10 * SEND_AFTER));
+        assert!(loss.noticed.elapsed() < SEND_AFTER);
+    }
 
     #[test]
     fn a_gap_begins_when_the_master_stopped_unless_it_had_begun_before() {
