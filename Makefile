@@ -11,7 +11,7 @@ ifeq ($(filter dev ci optimized release dist,$(PROFILE)),)
 $(error PROFILE must be dev, ci, optimized, release or dist, not "$(PROFILE)")
 endif
 DEBUG_BUILD = $(filter dev ci,$(PROFILE))
-previous conformance commands differential interoperability jepsen game-day simulate scenarios fuzz drill: PROFILE := ci
+previous conformance commands differential interoperability jepsen game-day soak simulate scenarios fuzz drill screenshots: PROFILE := ci
 test-%: PROFILE := ci
 drill-%: PROFILE := ci
 instructions: PROFILE := release
@@ -87,6 +87,8 @@ HOSTS_DOCKERD = $(or $(BARQUE_DOCKERD),$(DOCKER_CURRENT)/bin/dockerd)
 MACHINES := $(HOME)/.cache/barque/machines
 CEPH := $(HOME)/.cache/barque/ceph
 CEPH_PACKAGES := ceph-common ceph-mds ceph-mgr ceph-mon ceph-osd jq
+SCREENSHOTS := $(HOME)/.cache/barque/screenshots
+SOAK := $(HOME)/.cache/barque/soak
 DRILL := $(HOME)/.cache/barque/drill
 PROCESS_FAULTS := kill-leader,kill-follower,pause-leader,pause-follower,slow-leader,slow-follower,stop-leader,transfer
 DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,pause-zone,cut-leader,cut-follower,cut-zone,slow-leader,slow-follower,slow-zone,stop-leader,transfer
@@ -94,17 +96,17 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day simulate scenarios clean
+.PHONY: help packages deps build install dist cli-docs screenshots book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day soak simulate scenarios clean
 
 # The headings of `make help`, each with its targets in order.
 HELP := Everyday: dev test build install fix lint check help; \
   More tests: test-all test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph; \
-  Faults and simulation: jepsen game-day simulate scenarios fuzz; \
+  Faults and simulation: jepsen game-day soak simulate scenarios fuzz; \
   Failover drills: drill drill-power drill-distance drill-postgresql drill-docker drill-dev; \
   Compatibility with Kubernetes: conformance commands differential interoperability; \
   Benchmarks: bench instructions bench-peers bench-etcd bench-targets bench-network bench-node bench-idle bench-shipping \
     bench-pod-start bench-volume-backups bench-notifications; \
-  Releases and docs: dist deny book cli-docs rustdoc; \
+  Releases and docs: dist deny book cli-docs screenshots rustdoc; \
   Set-up, which other targets run when they need it: deps clients previous ingress-image conformance-suite
 
 help: ## Show this list
@@ -161,6 +163,13 @@ dist: packages ## Build the release tarball, .deb and .rpm, with checksums (DIST
 cli-docs: packages ## Regenerate docs/reference/cli.md from the help texts
 	$(call compile,--bin barque)
 	$(BARQUE) generate markdown >docs/reference/cli.md
+
+screenshots: clients ## Take the pictures of docs/images anew, from the tests of the console and of a drill, as root
+	$(call compile,--bin barque)
+	rm -rf $(SCREENSHOTS) && mkdir -p $(SCREENSHOTS)
+	$(call nextest,--test it -j 1 the_console_shows the_console_tells a_drill_measures_requests,BARQUE_SCREENSHOTS=$(SCREENSHOTS))
+	cd $(SCREENSHOTS) && chromium --headless --no-sandbox --hide-scrollbars --window-size=1150,1020 --screenshot=drill.png drill.html
+	cp $(addprefix $(SCREENSHOTS)/,$(notdir $(wildcard docs/images/*.png))) docs/images
 
 book: ## Build the manual as a website with search, and check its links (BOOK=dir)
 	@$(call need,python3)
@@ -345,7 +354,7 @@ fix: ## Format, and apply clippy's fixes
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 # These targets start test hosts without nextest.
-ON_HOSTS := jepsen game-day test-ceph conformance drill drill-power drill-distance drill-postgresql \
+ON_HOSTS := jepsen game-day soak test-ceph conformance drill drill-power drill-distance drill-postgresql \
   bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle
 $(ON_HOSTS): override SUDO += env BARQUE_DOCKERD=$(HOSTS_DOCKERD)
 $(ON_HOSTS): dockerd
@@ -407,6 +416,14 @@ game-day: clients ## Overlap operations, power cuts and restores on hosts with s
 	@for seed in $(or $(SEEDS),$$(date +%s)); do \
 	  $(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(OUT)/barque-jepsen game-day --seed $$seed $(ARGS) || exit; \
 	done
+
+soak: clients postgresql-image kubernetes previous ## Keep one cluster under deploys, maintenance and faults (ARGS="--minutes 480 --seed 7"; DIST=dir for packages already built), as root
+	@$(call need,conntrack postgresql-client rpm tcpdump)
+	$(call compile,--bin barque --bin barque-jepsen)
+	$(if $(DIST),,rm -rf $(SOAK) && cluster-configs/packaging/package.sh --native --fast $(BARQUE) $(SOAK))
+	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(OUT)/barque-jepsen soak --previous $(PREVIOUS)/barque \
+	  --package "$(or $(DIST),$(SOAK))"/barque-*.tar.gz --scheduler $(KUBERNETES)/kube-scheduler \
+	  --ingress-image "$$(sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS))" $(ARGS)
 
 drill: HOSTS ?= 5
 # Fewer than three hosts survive neither a partition nor the loss of a zone.

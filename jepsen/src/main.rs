@@ -25,6 +25,7 @@ mod report;
 mod restore;
 mod run;
 mod scenario;
+mod soak;
 mod table;
 mod unique;
 mod verdict;
@@ -70,6 +71,8 @@ enum Command {
     Partial(partial::Options),
     /// Runs the batches that docs/internals/correctness.md is about.
     Record(record::Options),
+    /// Upgrades one cluster from the last release, and keeps it under deploys, maintenance and faults.
+    Soak(soak::Options),
     /// Runs a writer of each unique kind under operations and faults, and looks for two writers and lost appends.
     Unique(unique::Options),
 }
@@ -183,6 +186,7 @@ async fn execute(options: Options) -> Harness<Verdict> {
         Some(Command::Maintenance(options)) => return maintenance::execute(&options).await,
         Some(Command::Partial(options)) => return partial::execute(&options).await,
         Some(Command::Record(record)) => return record::keep(&record).await.map(of_all_runs),
+        Some(Command::Soak(options)) => return soak::execute(&options).await,
         Some(Command::Unique(options)) => return unique::execute(&options).await,
         None => {}
     }

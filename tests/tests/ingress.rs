@@ -313,6 +313,9 @@ async fn a_drill_measures_requests_while_a_host_is_powered_off() {
     let fault = &report["faults"][0];
     assert!(fault["fullStrength"]["medianMs"].as_f64() > Some(0.0), "a replica is lost and replaced: {report:#}");
     let page = std::fs::read_to_string(cluster.scratch().join("drill.html")).unwrap();
+    if let Some(directory) = std::env::var_os("BARQUE_SCREENSHOTS") {
+        std::fs::write(std::path::Path::new(&directory).join("drill.html"), &page).unwrap();
+    }
     for (index, route) in ["service", "ingress", "virtualIp"].into_iter().enumerate() {
         let traffic = &fault["traffic"][index];
         assert_eq!(traffic["through"], route, "{report:#}");

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::fleet::{BUCKET_HOST, Fleet, MASTERS, NODES};
 use super::observers::Observers;
 use super::operations;
-use super::plan::{Incident, Round};
+use super::plan::Incident;
 use crate::failure::Harness;
 
 const CONFIG: &str = "--config /etc/barque/server.yaml";
@@ -145,8 +145,15 @@ async fn recover(fleet: &Fleet) -> Harness<u64> {
     Ok(recovered["before"]["revision"].as_u64().ok_or("`recover` names no revision")?)
 }
 
-/// Cuts the power of all masters, and brings one cluster back.
-pub async fn strike(fleet: &Fleet, round: &Round, observers: &Observers, backups: &mut Backups) -> Harness<()> {
+/// Cuts the power of all masters, and brings one cluster back. The choice 0 is the newest backup.
+pub async fn strike(
+    fleet: &Fleet,
+    disaster: Incident,
+    choice: usize,
+    deletes_nodes: bool,
+    observers: &Observers,
+    backups: &mut Backups,
+) -> Harness<()> {
     fleet.state().is_in_disaster = true;
     for host in MASTERS {
         let is_installed = fleet.state().machines[host].is_installed;
@@ -159,12 +166,12 @@ pub async fn strike(fleet: &Fleet, round: &Round, observers: &Observers, backups
     // The old cluster may run for a moment, between a boot and the stop of its services.
     let writes = observers.writer.pause().await.acknowledged;
     backups.update(fleet, &writes);
-    let backup = backups.choose(round.choice)?;
-    let kept = match round.fault {
+    let backup = backups.choose(choice)?;
+    let kept = match disaster {
         Incident::GoBack => go_back(fleet, backup).await.map(|()| backup.writes.clone())?,
         Incident::LoseMasters => replace_masters(fleet, backup).await.map(|()| backup.writes.clone())?,
         Incident::LoseEverything => {
-            replace_everything(fleet, backup, round.cancels).await.map(|()| backup.writes.clone())?
+            replace_everything(fleet, backup, deletes_nodes).await.map(|()| backup.writes.clone())?
         }
         _ => up_to(&writes, recover(fleet).await?),
     };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -60,27 +60,51 @@ impl State {
     }
 }
 
+/// What the machines have before anything is installed.
+#[derive(Debug, Default)]
+pub struct Setup {
+    pub data_disks: bool,
+    /// Instead of the binary under test.
+    pub binary: Option<PathBuf>,
+    /// On every node, beside busybox.
+    pub images: Vec<String>,
+    /// Whether [`BUCKET_HOST`] has Docker.
+    pub builds_images: bool,
+}
+
 pub struct Fleet {
     pub site: Site,
+    images: Vec<String>,
     state: Mutex<State>,
 }
 
 impl Fleet {
     /// Boots the hosts, and starts the bucket. Every command and its output goes into `log`.
-    pub async fn boot(log: &Path, data_disks: bool) -> Harness<Self> {
+    pub async fn boot(log: &Path, setup: Setup) -> Harness<Self> {
+        let Setup { data_disks, binary, images, builds_images } = setup;
         let rclone = s3::rclone().ok_or("rclone is missing: run `make clients`")?;
-        let roles = [[Role::Master; 5].as_slice(), &[Role::Spare; 2], &[Role::Outside]].concat();
+        let outside = if builds_images { Role::Spare } else { Role::Outside };
+        let roles = [[Role::Master; 5].as_slice(), &[Role::Spare; 2], &[outside]].concat();
         let log = Some(File::create(log)?);
         let site =
             if data_disks { Site::boot_with_data_disks(&roles, log).await } else { Site::boot_with(&roles, log).await };
         let site = site.ok_or("test hosts with systemd cannot run here")?;
         fs::write(site.dir().join("s3.env"), s3::CREDENTIALS)?;
         // Without symbols, an upgrade has less to send and to hash.
-        let script = format!("mkdir bin keys; strip -o bin/barque '{}'", process::barque().display());
+        let script =
+            format!("mkdir bin keys; strip -o bin/barque '{}'", binary.unwrap_or_else(process::barque).display());
         site.sh(BUCKET_HOST, &script).await.ok();
         site.serve_bucket(&rclone, BUCKET_HOST, "vault").await;
         let machines = MASTERS.into_iter().chain(NODES).map(|host| (host, Machine::default())).collect();
-        Ok(Self { site, state: Mutex::new(State { machines, ..State::default() }) })
+        let fleet = Self { site, images, state: Mutex::new(State { machines, ..State::default() }) };
+        NODES.into_iter().try_for_each(|node| fleet.load_images(node))?;
+        Ok(fleet)
+    }
+
+    /// There is no registry to pull them from.
+    fn load_images(&self, node: &str) -> Harness<()> {
+        let images: Vec<&str> = self.images.iter().map(String::as_str).chain([docker::IMAGE]).collect();
+        Ok(block_in_place(|| self.site.hosts.bed().host(node)?.load_images(&images))?)
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
@@ -183,9 +207,8 @@ impl Fleet {
     pub async fn erase_and_boot(&self, host: &'static str) -> Harness<()> {
         self.state().machines.entry(host).or_default().off_since = None;
         self.site.erase_and_boot(host).await;
-        // There is no registry to pull it from.
         if NODES.contains(&host) {
-            self.site.hosts.bed().host(host)?.load_images(&[docker::IMAGE])?;
+            self.load_images(host)?;
         }
         Ok(())
     }

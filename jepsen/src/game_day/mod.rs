@@ -1,13 +1,13 @@
 //! `barque-jepsen game-day`: an administrator's operations overlap on hosts with systemd, the power fails in the
 //! middle of them, and backups from any moment are restored.
 
-mod disaster;
-mod fleet;
-mod observers;
-mod operations;
+pub mod disaster;
+pub mod fleet;
+pub mod observers;
+pub mod operations;
 mod partial;
-mod plan;
-mod repair;
+pub mod plan;
+pub mod repair;
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use self::disaster::Backups;
-use self::fleet::{BUCKET_HOST, Fleet, NODES};
+use self::fleet::{BUCKET_HOST, Fleet, NODES, Setup};
 use self::observers::{NODE_GRACE, Observers, observe};
 use self::plan::{Incident, Operation, Round};
 use crate::failure::Harness;
@@ -170,7 +170,7 @@ async fn run(fleet: &Arc<Fleet>, rounds: Vec<Round>, observers: &Observers, summ
         let outcomes = play(fleet, &round, &observer).await?;
         if round.fault.is_disaster() {
             observers.judge(fleet, observer);
-            disaster::strike(fleet, &round, observers, &mut backups).await?;
+            disaster::strike(fleet, round.fault, round.choice, round.cancels, observers, &mut backups).await?;
             observer = observe(fleet);
         }
         is_well = settle(fleet, observers, observer, summary.rounds.len() + 1, round.cancels).await?;
@@ -194,9 +194,10 @@ pub async fn execute(options: &Options) -> Harness<Verdict> {
     let store = crate::report::directory(&options.store, seed)?;
     println!("seed {seed}; {}", store.display());
     let data_disks = rounds.iter().any(|round| matches!(round.fault, Incident::Partial(fault) if fault.hits_disk()));
-    let fleet = Arc::new(without_panic(Fleet::boot(&store.join("commands.log"), data_disks)).await?);
+    let setup = Setup { data_disks, ..Setup::default() };
+    let fleet = Arc::new(without_panic(Fleet::boot(&store.join("commands.log"), setup)).await?);
     let mut summary = Summary { seed, ..Summary::default() };
-    let mut outcome = without_panic(operations::set_up(&fleet)).await;
+    let mut outcome = without_panic(operations::set_up(&fleet, "--disable ingress")).await;
     if outcome.is_ok() {
         let observers = Observers::start(&fleet);
         outcome = without_panic(run(&fleet, rounds, &observers, &mut summary)).await;

@@ -69,12 +69,16 @@ impl Observers {
         lock(&self.seen)
     }
 
-    /// Stops an observer, and judges what it has seen.
-    pub fn judge(&self, fleet: &Fleet, observer: Observer) {
-        let found = self.seen().evidence.add(&observer.history());
+    pub fn report(&self, fleet: &Fleet, found: impl IntoIterator<Item = Violation>) {
         for Violation { kind, detail } in found {
             report(fleet, &self.seen, kind, detail);
         }
+    }
+
+    /// Stops an observer, and judges what it has seen.
+    pub fn judge(&self, fleet: &Fleet, observer: Observer) {
+        let found = self.seen().evidence.add(&observer.history());
+        self.report(fleet, found);
     }
 }
 

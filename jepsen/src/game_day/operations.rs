@@ -37,10 +37,10 @@ pub fn in_pod(script: &str) -> String {
     format!("kubectl --request-timeout 10s exec deploy/ledger -- timeout 5 sh -c '{script}'")
 }
 
-/// Three masters, two nodes, an application with a volume, and a bucket.
-pub async fn set_up(fleet: &Fleet) -> Harness<()> {
+/// Three masters, two nodes, an application with a volume, and a bucket. The first installation gets the flags.
+pub async fn set_up(fleet: &Fleet, flags: &str) -> Harness<()> {
     let (first, name) = fleet.new_machine(&[]).await?.ok_or("no host is free")?;
-    fleet.run(first, &format!("barque install --role master --name {name} --disable ingress")).await?;
+    fleet.run(first, &format!("barque install --role master --name {name} {flags}")).await?;
     fleet.set_installed(first, true);
     let (one, other, masters) =
         tokio::join!(join_node(fleet, NODES[0], first), join_node(fleet, NODES[1], first), async {

@@ -144,18 +144,18 @@ pub async fn check(fleet: &Fleet, observers: &Observers, rounds: usize) -> Harne
     let append = format!("grep -qx {rounds} /data/rounds || echo {rounds} >>/data/rounds; sync /data/rounds");
     fleet.insist(None, &in_pod(&append)).await?;
     fleet.insist(None, operations::BACK_UP_VOLUME).await?;
+    found.extend(lost_writes(fleet, observers).await?);
+    Ok(found)
+}
 
+pub async fn lost_writes(fleet: &Fleet, observers: &Observers) -> Harness<Option<Violation>> {
     let mut missing = observers.writer.writes().acknowledged;
     let client = fleet.admin(0).and_then(|host| fleet.site.client(host)).ok_or("no master is up")?;
     let stored = get(&client, Writer::PATH, Duration::from_secs(30)).await.ok_or("the writes cannot be listed")?;
     for item in list(&stored, "items") {
         missing.remove(item["metadata"]["name"].as_str().unwrap_or_default());
     }
-    if let Some((first, _)) = missing.first_key_value() {
-        found.push(violation(
-            "lost-write",
-            format!("{} acknowledged writes are missing, such as {first}", missing.len()),
-        ));
-    }
-    Ok(found)
+    Ok(missing.first_key_value().map(|(first, _)| {
+        violation("lost-write", format!("{} acknowledged writes are missing, such as {first}", missing.len()))
+    }))
 }

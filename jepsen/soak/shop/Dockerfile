@@ -1,0 +1,2 @@
+FROM barque-test/busybox:1
+COPY index.html /www/index.html
