@@ -1,4 +1,4 @@
-# ../postgresql/fenced.yaml on the StorageClass `ceph`, for `kubectl apply -k`. See docs/applications/ceph.md.
+# ../postgresql/fenced.yaml on the StorageClass `ceph`. See docs/applications/ceph.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../postgresql]

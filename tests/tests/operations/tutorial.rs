@@ -36,8 +36,8 @@ const COPIED: [(&str, &str); 2] = [("TOKEN", r"barque1\.\S+"), ("barque-recovery
 /// Text of the page, and what replaces it. Earlier rows apply first.
 fn stand_ins(site: &Site, pebble: &Pebble, traefik: &str) -> Vec<(&'static str, String)> {
     let [h1, h2, h3, laptop] = ["h1", "h2", "h3", LAPTOP].map(|host| site.hosts.ipv4(host));
-    let (images, ca, root) = (site.hosts.bed().dir().join("images.tar"), pebble.ca_file(), pebble.root_file());
-    let [images, ca, root] = [&images, &ca, &root].map(|path| path.display());
+    let (ca, root) = (pebble.ca_file(), pebble.root_file());
+    let [dir, ca, root] = [site.dir(), &ca, &root].map(|path| path.display());
     vec![
         // Addresses. The machine that dies comes first, so that curl has to try another.
         ("10.0.0.1", h1.to_string()),
@@ -49,11 +49,11 @@ fn stand_ins(site: &Site, pebble: &Pebble, traefik: &str) -> Vec<(&'static str, 
         // Packages and images: test hosts have this machine's programs, and reach no mirror or registry.
         (
             "apt-get update && apt-get install --yes docker.io nftables openssl restic",
-            "which docker nft openssl restic".to_owned(),
+            format!("which nft openssl restic && docker load --quiet --input {dir}/traefik.tar"),
         ),
         (
             "docker build --tag localhost/barque/postgresql:17 cluster-configs/postgresql",
-            format!("docker load --quiet --input {images}"),
+            format!("docker load --quiet --input {dir}/postgresql.tar"),
         ),
         ("barque install\n", format!("barque install --ingress-image {traefik}\n")),
         // Pebble for Let's Encrypt, and rclone for S3.
@@ -186,8 +186,9 @@ async fn copy_files(site: &Site) {
         strip -o release/bin/barque "$(readlink barque)"
         tar -cf barque-1.tar.gz release
         for host in {machines}; do
-          mkdir -p $host/root; ln barque-1.tar.gz $host/root; cp -r '{configs}' $host/root
+          mkdir -p $host/root; ln barque-1.tar.gz $host/root
         done
+        cp -r '{configs}' h1/root
         echo next >>release/bin/barque
         tar -cf barque-2.tar.gz release; ln barque-2.tar.gz h1/root/new
         cd h1/root/new; sha256sum barque-2.tar.gz >SHA256SUMS"#,
@@ -205,11 +206,7 @@ async fn lose_all_machines(site: &Site) {
     }
     for host in &MACHINES[..3] {
         site.erase_and_boot(host).await;
-        let configs = workspace_root().join("cluster-configs");
-        let script = format!(
-            "mkdir -p {host}/root; ln barque-2.tar.gz {host}/root/barque-2.tar.gz; cp -r '{}' {host}/root",
-            configs.display()
-        );
+        let script = format!("mkdir -p {host}/root; ln barque-2.tar.gz {host}/root");
         site.sh(LAPTOP, &script).await.ok();
     }
 }
@@ -233,10 +230,10 @@ async fn the_tutorial_works_as_written() {
         return;
     };
     site.serve_bucket(&rclone, LAPTOP, "my-backups").await;
-    let images = site.hosts.bed().dir().join("images.tar");
-    let save = ["save", "--output", images.to_str().unwrap(), POSTGRESQL, traefik];
-    let (saved, ()) = tokio::join!(docker::docker(&save), copy_files(&site));
-    saved.unwrap();
+    for (file, image) in [("postgresql.tar", POSTGRESQL), ("traefik.tar", traefik)] {
+        docker::docker(&["save", "--output", site.dir().join(file).to_str().unwrap(), image]).await.unwrap();
+    }
+    copy_files(&site).await;
 
     let text = std::fs::read_to_string(workspace_root().join(PAGE)).unwrap();
     let replacements = stand_ins(&site, &pebble, traefik);
