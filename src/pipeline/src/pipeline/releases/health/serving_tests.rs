@@ -147,7 +147,8 @@ fn a_claim_is_bound_unless_it_waits_for_a_consumer() {
 
 #[test]
 fn an_ingress_fails_only_if_the_add_on_refuses_its_requests() {
-    let pod = json!({"spec": {"containers": [{"env": [{"name": "BARQUE_STRICT"}]}]}});
+    let flags = ["--entrypoints.web.address=:80", "--entrypoints.websecure.address=:443"];
+    let pod = json!({"spec": {"containers": [{"args": flags, "env": [{"name": "BARQUE_STRICT"}]}]}});
     let addon = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "barque"}}, "spec": {"template": pod}});
     let ingress = |path: &str, annotations: Value| {
         let rule = json!({"host": "a.test", "http": {"paths": [{"path": path, "pathType": "Prefix"}]}});
