@@ -34,3 +34,28 @@ pub fn check(cluster: &Cluster, report: &mut Report) -> Result<(), String> {
     report.add("scale-harm", json!(counts));
     if counts.values().all(|count| *count == 0) { Ok(()) } else { Err(format!("the overload has cost {summary}")) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Keeps out a reworded message, which would count as no harm.
+    #[test]
+    fn each_phrase_is_still_logged() {
+        let sources = [
+            "monitor/src/quorum.rs",
+            "master/src/fitness.rs",
+            "runtime/src/duty.rs",
+            "agent/src/session/mod.rs",
+            "agent/src/session/mod.rs",
+            "sessions/src/session.rs",
+            "sessions/src/session.rs",
+        ];
+        assert_eq!(sources.len(), HARMS.len());
+        for ((_, line), source) in HARMS.into_iter().zip(sources) {
+            let text = std::fs::read_to_string(barque_tests::workspace_root().join("src").join(source)).unwrap();
+            let message = line.rsplit(": ").next().unwrap();
+            assert!(text.contains(&format!(", \"{message}")), "{source} does not log {message:?}");
+        }
+    }
+}
