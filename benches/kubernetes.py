@@ -20,7 +20,7 @@ import time
 
 sys.path.append(str(pathlib.Path(__file__).parent.parent / "tests/tools"))
 
-from comparison import clusters, environment, generator, rows, table
+from comparison import chart, clusters, environment, generator, rows, table
 
 PRESETS = {
     "quick": {"clients": [64], "seconds": 0.5, "rounds": 3, "watch_writes": 20, "nodes": 100, "pods": 500, "large_pods": 100},
@@ -172,6 +172,8 @@ def main() -> None:
     except KeyboardInterrupt:
         report.fail("interrupted")
     print(table.render(report.data, plan.peer))
+    if picture := chart.render(report.data, plan.peer):
+        (plan.work / "cpu-ratios.svg").write_text(picture)
     if plan.against == "self" and (differences := table.differences(report.data, TOLERANCE)):
         sys.exit("\n".join([f"Barque differs from itself by more than {TOLERANCE:.0%}:", *differences]))
     if report.data["failures"]:

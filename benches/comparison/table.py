@@ -89,8 +89,12 @@ def footer(report: dict) -> str:
     return f"{hardware}; {versions}. Ratios above 1 favour Barque.{accept}"
 
 
+def ordered(report: dict) -> list[tuple[str, dict]]:
+    return sorted(report["comparison"].items(), key=lambda item: ROWS.index(item[1]["row"]))
+
+
 def render(report: dict, peer: str) -> str:
-    lines = sorted(report["comparison"].items(), key=lambda item: ROWS.index(item[1]["row"]))
+    lines = ordered(report)
     costs, floors, rates, others, writes = [], [], [], [], []
     for label, line in lines:
         samples = line["samples"]

@@ -75,7 +75,7 @@ stage_prefix() {
   gzip -9n share/man/man1/*.1
   install -D -m 644 -t lib/systemd/system "$source"/cluster-configs/barque{,-agent}.service
   install -D -m 644 -t share/doc/barque "$source"/{README.md,CHANGELOG.md}
-  (cd "$source" && find docs -name '*.md' -o -name '*.png') | while read -r page; do
+  (cd "$source" && find docs -name '*.md' -o -name '*.png' -o -name '*.svg') | while read -r page; do
     install -D -m 644 "$source/$page" "share/doc/barque/$page"
   done
   install -m 644 "$source/LICENSE" share/doc/barque/copyright
