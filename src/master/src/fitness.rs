@@ -85,3 +85,42 @@ impl HealthCheck for Fitness {
         if lasts || self.others_may_serve() { Err(message(why)) } else { Ok(()) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use barque_raft::{Connected, Options, Wires, Wiring};
+    use barque_store::{MasterId, MemoryStore};
+    use futures::future::{self, BoxFuture};
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    struct NoPeers;
+
+    impl Wires for NoPeers {
+        fn connect(&self, _: MasterId, _: &str) -> BoxFuture<'static, io::Result<Connected>> {
+            Box::pin(future::pending())
+        }
+    }
+
+    /// Keeps out a ready master whose controllers do not run, although Raft's threads confirm its quorum.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_master_with_stuck_controllers_is_not_ready() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::new(MasterId(1), "m1", "cluster", dir.path(), Wiring::Other(Arc::new(NoPeers)));
+        let store = RaftStore::open(options).await.unwrap();
+        let readiness = Readiness::new(Arc::new(MemoryStore::default()), false, PATIENCE);
+        let shutdown = CancellationToken::new();
+        shutdown.cancel();
+        // It confirms once before it ends.
+        Arc::clone(&readiness).follow(Arc::default(), shutdown).await;
+        let fitness = Fitness::new(store.clone(), readiness);
+        for (stall, is_stuck) in [(PERIOD, false), (PATIENCE, true), (Duration::ZERO, false)] {
+            *fitness.followed.lock() = Some(Instant::now() - stall);
+            assert_eq!(fitness.check().is_err_and(|why| why.contains("stuck")), is_stuck, "{stall:?}");
+        }
+        store.shutdown().await;
+    }
+}
