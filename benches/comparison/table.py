@@ -102,7 +102,9 @@ def render(report: dict, peer: str) -> str:
             others.append([f"{label}, {UNITS[field]}", *compared(samples, peer, field)])
             continue
         costs.append([label, *compared(samples, peer, "cpu_us")])
-        rates.append([label, *compared(samples, peer, "per_second")])
+        # One list of Pods takes Kubernetes longer than a turn, which then counts no response.
+        if line["row"] != "pod-list":
+            rates.append([label, *compared(samples, peer, "per_second")])
         if FLOOR in samples:
             above = (spread(ratios(samples, name, FLOOR, "cpu_us")) for name in (BARQUE, peer))
             floors.append([label, spread(values(samples, FLOOR, "cpu_us")), *above])

@@ -76,8 +76,8 @@ pub struct Arguments {
     /// The containers that start at once, idle, and lose a host.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(3..=300))]
     containers: u16,
-    /// Seconds over which idle CPU time is measured.
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Seconds over which idle CPU time is measured. Less than a minute misses some periodic work.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     idle_seconds: u64,
     /// Seconds after which a measurement is given up, and reported as over the limit.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
