@@ -113,7 +113,7 @@ def render(report: dict, peer: str) -> str:
     parts = [
         table(["servers' CPU time per operation, µs", BARQUE, peer, "ratio"], costs),
         notes(lines),
-        table(["servers' CPU time per operation", "floor, µs", f"{BARQUE} over it", f"{peer} over it"], floors),
+        table(["servers' CPU time per operation", "floor, µs", f"{BARQUE} / floor", f"{peer} / floor"], floors),
         table(["operations a second", BARQUE, peer, "ratio"], rates),
         table(["measurement", BARQUE, peer, "ratio"], others),
         UNEQUAL_NOTE if writes else "",

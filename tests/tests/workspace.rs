@@ -433,6 +433,39 @@ fn pages_named_by_releases_lead_on() {
     }
 }
 
+/// The text under a page's second-level heading.
+fn section<'a>(page: &'a str, anchor: &str) -> &'a str {
+    page.split("\n## ").find(|text| anchors(&format!("## {text}"))[0] == anchor).expect(anchor)
+}
+
+/// Keeps out a figure of the README that its source no longer has. A row of its table has the medians of the same row
+/// there, and any other figure is the text of a link to the section that has those very words.
+#[test]
+fn the_readme_repeats_its_figures_from_their_source() {
+    let (readme, performance) = (read_in_docs("../README.md"), read_in_docs("performance.md"));
+    let (table, prose): (Vec<&str>, Vec<&str>) =
+        section(&readme, "guarantees-and-figures").lines().partition(|line| line.starts_with('|'));
+    let medians = |row: &str| -> Vec<String> {
+        row.trim_matches('|').split('|').map(|cell| cell.split('(').next().unwrap().trim().to_owned()).collect()
+    };
+    let source = section(&performance, "against-swarm-and-nomad").lines().filter(|line| line.starts_with('|'));
+    let source: Vec<_> = source.map(medians).collect();
+    assert!(table.len() > 2);
+    for row in table[2..].iter().map(|row| medians(row)) {
+        let original = source.iter().find(|it| it[0] == row[0]).expect(&row[0]);
+        for (system, figure) in medians(table[0]).iter().zip(&row).skip(1) {
+            let column = source[0].iter().position(|it| it == system).expect(system);
+            assert_eq!(*figure, original[column], "{}: {system}", row[0]);
+        }
+    }
+    let (prose, link) = (prose.join("\n"), regex::Regex::new(r"\[([^]]*\d[^]]*)]\(docs/([^#)]+)#([^)]+)\)").unwrap());
+    for (_, [figure, page, anchor]) in link.captures_iter(&prose).map(|found| found.extract()) {
+        assert!(section(&read_in_docs(page), anchor).contains(&format!(" {figure}")), "{page}#{anchor} lacks {figure}");
+    }
+    let rest = link.replace_all(&prose, "");
+    assert!(!rest.contains(|it: char| it.is_ascii_digit()), "a figure has no link to its source:\n{rest}");
+}
+
 /// Keeps out pictures that nobody gets to see.
 #[test]
 fn pictures_are_linked() {
