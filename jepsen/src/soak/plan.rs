@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_seed_fixes_the_order_and_soon_has_every_event() {
-        let plan = |seed| draw(seed, &[]).take(23).collect::<Vec<_>>();
+        let plan = |seed| draw(seed, &[]).take(24).collect::<Vec<_>>();
         assert_eq!(plan(1), plan(1));
         assert_ne!(plan(1), plan(2));
         assert!(
