@@ -10,6 +10,7 @@ pub(crate) mod reading;
 pub(crate) mod registry;
 
 use std::collections::HashMap;
+use std::error::Error as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
@@ -17,6 +18,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
 use barque_api::world::World;
 use barque_network::attachments;
+use barque_process::errors::chain;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerUpdateBody,
@@ -87,6 +89,10 @@ pub fn message(error: &Error) -> String {
     match error {
         Error::DockerResponseServerError { message, .. } => message.trim().to_owned(),
         Error::DockerStreamError { error } => error.trim().to_owned(),
+        // Its own text is only "client error (Connect)".
+        Error::HyperLegacyError { err } => {
+            err.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", chain(cause)))
+        }
         other => other.to_string(),
     }
 }
@@ -481,6 +487,17 @@ mod tests {
     use super::*;
     use crate::pods::env::{Runtime, environment, secret_variables};
     use crate::pods::testing::{desired, with_secret};
+
+    #[tokio::test]
+    async fn a_failed_connection_names_its_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("docker.sock");
+        drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
+        let docker = Docker::connect_with_unix(socket.to_str().unwrap(), TIMEOUT_SECONDS, API_DEFAULT_VERSION).unwrap();
+        std::fs::remove_file(&socket).unwrap();
+        let text = message(&docker.ping().await.unwrap_err());
+        assert!(text.contains("(Connect): No such file or directory"), "{text}");
+    }
 
     #[test]
     fn an_error_loses_the_secrets_of_its_container_and_keeps_other_variables() {
