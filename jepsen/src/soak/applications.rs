@@ -111,11 +111,14 @@ pub async fn check_database(fleet: &Fleet, rows: &BTreeSet<u64>) -> Harness<Vec<
     Ok(found)
 }
 
-/// Waits until the controller renews its Lease, and the CronJob has succeeded lately.
-pub async fn check_controller(fleet: &Fleet) -> Option<Violation> {
+/// Waits until all replicas are ready, the controller renews its Lease, and the CronJob has succeeded lately.
+/// The status is clean while replicas restart, and a drain at that time would evict the last ready one.
+pub async fn check_workloads(fleet: &Fleet) -> Option<Violation> {
     let script = r#"within() { at=$(kubectl get $2 -o jsonpath={$3}); echo "$2: $at"
                                [ -n "$at" ] && [ $(($(date +%s) - $(date -d "$at" +%s))) -le $1 ]; }
+                    kubectl get deployments -A --no-headers |
+                      awk '{ split($3, n, "/") } n[1] != n[2] { print; short = 1 } END { exit short || !NR }'
                     within 15 lease/controller .spec.renewTime; within 150 cronjob/report .status.lastSuccessfulTime"#;
     let error = fleet.insist(None, script).await.err()?;
-    Some(violation("no-recovery", format!("the controller or the CronJob has stopped: {error}")))
+    Some(violation("no-recovery", format!("a replica, the controller or the CronJob has stopped: {error}")))
 }

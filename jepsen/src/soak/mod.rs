@@ -112,7 +112,7 @@ async fn live_through(cluster: &Cluster<'_>, event: Event, choice: usize, summar
             observers.report(fleet, [violation("failed-command", format!("{title}: {error}"))]);
         }
         settle(cluster).await?;
-        observers.report(fleet, applications::check_controller(fleet).await);
+        observers.report(fleet, applications::check_workloads(fleet).await);
         if number.is_multiple_of(EVENTS_PER_DRILL) || event == Event::Restore {
             observers.report(fleet, repair::check(fleet, observers, number.div_ceil(EVENTS_PER_DRILL)).await?);
         }
