@@ -43,7 +43,7 @@ pub struct Cluster<'a> {
     pub pager: Arc<Mutex<Pager>>,
     /// The tarball of today's version.
     pub package: &'a Path,
-    /// What an application served before its last change.
+    /// What an application served before its last deploy, until that is rolled back.
     pub former_pages: Mutex<BTreeMap<Target, String>>,
 }
 
@@ -111,8 +111,6 @@ impl Cluster<'_> {
     }
 
     async fn change(&self, target: Target, script: &str, wanted: &str) -> Harness<()> {
-        let former = traffic::page(self.fleet, target, NODES[0]).await?;
-        self.former_pages.lock().insert(target, former);
         as_developer(self.fleet, script).await?;
         poll(START, PAUSE, || async {
             for node in NODES.repeat(10) {
@@ -127,15 +125,18 @@ impl Cluster<'_> {
     }
 
     async fn deploy(&self, target: Target) -> Harness<()> {
+        let former = traffic::page(self.fleet, target, NODES[0]).await?;
+        self.former_pages.lock().insert(target, former);
         let page = format!("page-{}", self.fleet.state().next_serial());
         self.change(target, &applications::deploy(target, &page), &page).await
     }
 
+    /// `barque rollback` refuses to undo a rollback, so each follows a deploy.
     async fn roll_back(&self, target: Target, script: &str) -> Harness<()> {
         if !self.former_pages.lock().contains_key(&target) {
             self.deploy(target).await?;
         }
-        let page = self.former_pages.lock()[&target].clone();
+        let page = self.former_pages.lock().remove(&target).ok_or("nothing was deployed")?;
         self.change(target, script, &page).await
     }
 
