@@ -12,9 +12,9 @@ service() {
   # Files come and go meanwhile.
   disk=$(du -smx --exclude "/var/lib/$1/backups" "/var/lib/$1" 2>/dev/null | cut -f1)
   less=${3:-0}
-  echo "$((memory > less ? memory - less : 0)) 8 $2: memory, MiB"
+  echo "$((${memory:?} > less ? memory - less : 0)) 8 $2: memory, MiB"
   echo "$(find "/proc/$pid/fd" -mindepth 1 | wc -l) 4 $2: descriptors"
-  echo "$((disk > less ? disk - less : 0)) 16 $2: disk, MiB"
+  echo "$((${disk:?} > less ? disk - less : 0)) 16 $2: disk, MiB"
 }
 
 if [ "$1" = cluster ]; then
