@@ -20,6 +20,8 @@ pub struct Flip {
     torn: bool,
     read: bool,
     cut: bool,
+    /// The bits are in a part of the Raft log that only readahead fetches.
+    pub purged: bool,
 }
 
 impl Flip {
@@ -33,6 +35,7 @@ impl Flip {
             torn: is_torn(content),
             read: false,
             cut: false,
+            purged: false,
         }
     }
 
@@ -55,6 +58,8 @@ impl Flip {
         let name = self.path.rsplit('/').next().unwrap_or_default();
         if !self.read {
             Some("in what nobody reads")
+        } else if self.purged {
+            Some("in purged log entries")
         } else if self.cut || self.torn && name.starts_with("MANIFEST-") {
             // Whether anything is missing then is decided by other files.
             Some("taken for a torn end")
@@ -100,6 +105,11 @@ mod tests {
         let mut tail = flip("/log.tail");
         tail.note_read(7, 0, &content);
         assert!(tail.excuse().is_some());
+        let mut log = flip("/log/000022.sst");
+        log.note_read(7, 0, &content);
+        assert_eq!(log.excuse(), None);
+        log.purged = true;
+        assert_eq!(log.excuse(), Some("in purged log entries"));
     }
 
     #[test]

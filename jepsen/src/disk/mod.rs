@@ -4,6 +4,7 @@
 
 mod flip;
 mod fuse;
+mod raft_log;
 mod volume;
 
 use std::path::Path;
@@ -119,7 +120,10 @@ impl Disk {
     }
 
     /// Flips bits of one file that holds data; says where.
-    pub fn corrupt(&self, random: &mut StdRng) -> Option<String> {
+    ///
+    /// # Errors
+    /// When the log cannot be copied to a temporary directory.
+    pub fn corrupt(&self, random: &mut StdRng) -> Harness<Option<String>> {
         self.with(|state| {
             let holds_data = |path: &str| {
                 let name = path.rsplit('/').next().unwrap_or_default();
@@ -132,17 +136,20 @@ impl Disk {
                 holds_data(path) && state.volume.file(*number).is_some_and(|file| !file.content.is_empty())
             });
             if files.is_empty() {
-                return None;
+                return Ok(None);
             }
             let (path, number) = files.swap_remove(random.random_range(0..files.len()));
-            let length = state.volume.file(number)?.content.len();
+            let length = state.volume.file(number).ok_or("a listed file is gone")?.content.len();
             let at = random.random_range(0..length);
             let end = (at + random.random_range(1..=8)).min(length);
             for byte in at..end {
                 state.volume.flip(number, byte, random.random());
             }
-            state.flip = Some(Flip::new(&path, number, &state.volume.file(number)?.content, at..end));
-            Some(format!("{path} at {at} of {length}"))
+            let content = &state.volume.file(number).ok_or("a listed file is gone")?.content;
+            let mut flip = Flip::new(&path, number, content, at..end);
+            flip.purged = raft_log::is_harmless(&state.volume, &path)?;
+            state.flip = Some(flip);
+            Ok(Some(format!("{path} at {at} of {length}")))
         })
     }
 

@@ -245,7 +245,7 @@ impl Nemesis {
         let Some(disk) = cluster.disk(&victim) else { return Ok(None) };
         disk.released().await;
         let detail = match fault {
-            Scenario::Corrupt => disk.corrupt(&mut self.random),
+            Scenario::Corrupt => disk.corrupt(&mut self.random)?,
             Scenario::OldCopy => disk.roll_back(&mut self.random).then(String::new),
             _ => {
                 disk.wipe();
