@@ -200,10 +200,12 @@ impl Site {
         let present = self.hosts.bed().names().map(|host| (host.to_owned(), self.file(host, "var/log/journal")));
         let entries = fs::read_dir(self.dir())?.flatten().map(|it| (it.file_name().display().to_string(), it.path()));
         for (name, journal) in present.chain(entries.filter(|(name, _)| name.starts_with("journal-"))) {
-            let script = format!("journalctl --directory '{}' --unit 'barque*' --output cat", journal.display());
-            if let Ok(output) = self.try_sh(reader, &script, DEADLINE).await {
-                fs::write(directory.join(format!("{name}.log")), output.stdout)?;
-            }
+            let script = format!("journalctl --directory '{}' --unit 'barque*' --output cat 2>&1", journal.display());
+            let text = match self.try_sh(reader, &script, DEADLINE).await {
+                Ok(output) => output.stdout,
+                Err(error) => format!("cannot read the journal: {error}\n"),
+            };
+            fs::write(directory.join(format!("{name}.log")), text)?;
         }
         Ok(())
     }

@@ -230,6 +230,16 @@ async fn a_dead_machine_is_replaced_and_cannot_return() {
     logs_have_priorities(&site, "h1").await;
     site.until("h1", &format!("! {runs} && ! ip address | grep ' {vip}/'")).await;
     site.until("h2", &format!("{KUBECTL} get node h1 -o wide | grep ' Ready .* 10.0.0.4 '")).await;
+    journals_outlive_power_cuts(&site, "h1", "h2").await;
+}
+
+/// Keeps out a game day or soak that finds a violation, and has no log of it.
+async fn journals_outlive_power_cuts(site: &Site, host: &str, reader: &str) {
+    site.power_off(host);
+    let kept = tempfile::tempdir().unwrap();
+    site.keep_journals(reader, kept.path()).await.unwrap();
+    let log = std::fs::read_to_string(kept.path().join(format!("{host}.log"))).unwrap();
+    assert!(log.contains("master started"), "{log}");
 }
 
 /// Keeps out warnings and fatal errors that `journalctl -p warning` does not show.

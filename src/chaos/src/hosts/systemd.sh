@@ -25,6 +25,9 @@ touch "$disk/console.log"
 mkdir -p "$disk/etc/systemd/system" /run/systemd/system /etc/docker
 mount --bind "$disk/etc/systemd" /etc/systemd
 printf '[Journal]\nStorage=persistent\nReadKMsg=no\nAudit=\nForwardToWall=no\n' >/etc/systemd/journald.conf
+# Without this file, which systemd-journal-flush.service makes elsewhere, journald keeps to /run.
+mkdir -p /run/systemd/journal
+touch /run/systemd/journal/flushed
 rm -f /etc/machine-id /etc/docker/daemon.json
 hostname | md5sum | cut -c1-32 >/etc/machine-id
 
