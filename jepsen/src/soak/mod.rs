@@ -43,7 +43,7 @@ pub struct Options {
     #[arg(long)]
     seed: Option<u64>,
     /// For how long events begin. Growth is judged from 40 minutes on.
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "events")]
     minutes: u32,
     /// Only these events, once and in this order, between the upgrade and the restore.
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -137,8 +137,9 @@ async fn live_through(cluster: &Cluster<'_>, event: Event, choice: usize, summar
     let messages: Vec<String> = messages.into_iter().map(|(_, text)| text).collect();
     let (end, failed_requests) = (traffic.now().as_secs(), failures.len());
     println!(
-        "{title}: {} s; failed requests: {failed_requests}, messages: {}, violations so far: {}",
+        "{title}: {} s; failed requests: {failed_requests} ({} outside its windows), messages: {}, violations so far: {}",
         end - start,
+        unexpected.len(),
         messages.len(),
         observers.seen().violations.len()
     );
@@ -154,7 +155,8 @@ async fn live(cluster: &Cluster<'_>, options: &Options, summary: &mut Summary) -
     pager.lock().messages.clear();
     live_through(cluster, Event::Upgrade, 0, summary).await?;
     let length = Duration::from_mins(options.minutes.into());
-    for (event, choice) in plan::draw(summary.seed, &options.events).take_while(|_| traffic.now() < length) {
+    let has_time = || !options.events.is_empty() || traffic.now() < length;
+    for (event, choice) in plan::draw(summary.seed, &options.events).take_while(|_| has_time()) {
         live_through(cluster, event, choice, summary).await?;
     }
     summary.has_judged_growth = traffic.now() >= growth::SHORTEST_RUN;

@@ -44,8 +44,12 @@ fn escape(text: &str) -> String {
 }
 
 impl Summary {
+    fn seconds(&self) -> u64 {
+        self.events.last().map_or(0, |last| last.seconds.end)
+    }
+
     fn x(&self, second: u64) -> u64 {
-        second * WIDTH / self.events.last().map_or(1, |last| last.seconds.end.max(1))
+        second * WIDTH / self.seconds().max(1)
     }
 
     fn plot(&self, name: &str, series: &Series) -> String {
@@ -67,6 +71,13 @@ impl Summary {
         out += &format!("<h1>{title}</h1>");
         out.extend(self.violations.iter().map(|it| format!("<p><b>{}</b>: {}", it.kind, escape(&it.detail))));
         out.extend(self.broken.iter().map(|why| format!("<p><b>aborted</b>: {}", escape(why))));
+        let (minutes, served) = (self.seconds() / 60, self.served.values().sum::<usize>());
+        let (events, violations) = (self.events.len(), self.violations.len());
+        out +=
+            &format!("<p>Minutes: {minutes}. Events: {events}. Requests served: {served}. Violations: {violations}.");
+        if self.broken.is_none() && !self.has_judged_growth {
+            out += " The run was too short to judge growth.";
+        }
         out += &format!("<p>Each band is an event, and the orange ones are faults.</p><svg viewBox='0 0 {WIDTH} 100'>");
         let has_room = |it: &&Record| self.x(it.seconds.end - it.seconds.start) >= LABEL_WIDTH;
         for Record { event, seconds, .. } in self.events.iter().filter(has_room) {
@@ -75,7 +86,9 @@ impl Summary {
         }
         out += "</svg>";
         out.extend(self.usage.iter().map(|(name, series)| self.plot(name, series)));
-        out += "<h2>Events</h2><table><tr><th>second<th>event<th>failed requests<th>messages";
+        out +=
+            "<h2>Events</h2><p>Requests may fail within an event's documented windows. Any other is a violation above.";
+        out += "<table><tr><th>second<th>event<th>failed requests<th>messages";
         for Record { event, seconds, failed_requests, messages } in &self.events {
             let messages = escape(&messages.join("; "));
             out += &format!("<tr><td>{}<td>{}<td>{failed_requests}<td>{messages}", seconds.start, event.name());
@@ -95,7 +108,12 @@ mod tests {
         let mut summary = Summary { events: vec![record], ..Summary::default() };
         summary.usage.entry("mounts".into()).or_default().samples = [(50, 10), (100, 20)].into();
         let page = summary.html("");
-        for part in ["class='fault' x='500' width='500'", "points='500,35 1000,0'", "&lt;i>"] {
+        for part in [
+            "class='fault' x='500' width='500'",
+            "points='500,35 1000,0'",
+            "&lt;i>",
+            "Violations: 0. The run was too short",
+        ] {
             assert!(page.contains(part), "{part} is missing from {page}");
         }
     }
