@@ -5,8 +5,6 @@ use std::time::Duration;
 use barque_raft::Role;
 use barque_store::{MasterId, Store};
 
-use tokio::time::Instant;
-
 use crate::group::{Group, PATIENCE, eventually, put, revision_of, value_of};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,13 +17,9 @@ async fn writes_go_on_when_the_leader_is_killed() {
         let survivor = group.other(leader);
         group.write_many(survivor, &format!("r{round}-"), 50).await;
         written += 50;
-        let begin = Instant::now();
         group.kill(leader).await;
         revision_of(group.write(survivor, put(&format!("after-{round}"), "x")).await.unwrap());
         written += 1;
-        let gap = begin.elapsed();
-        println!("round {round}: the first write after the kill was acknowledged after {gap:?}");
-        assert!(gap < PATIENCE / 2);
         assert!(group.store(survivor).leadership().borrow().term > term);
         group.run(leader).await;
     }

@@ -273,6 +273,31 @@ impl Group {
         group
     }
 
+    /// Three masters whose election timeouts outlast the test: only a leadership transfer begins a term, however
+    /// busy the machine is.
+    pub async fn start_without_elections() -> Self {
+        Self::start_restarted(|options| {
+            patient(options);
+            options.timings.election_min = PATIENCE;
+            options.timings.election_max = Duration::from_hours(1);
+        })
+        .await
+    }
+
+    /// Three masters that get their options in a rolling restart, for timeouts too long to elect the first leader.
+    pub async fn start_restarted(tune: fn(&mut Options)) -> Self {
+        let mut group = Self::start_with(3, patient).await;
+        group.tune(tune);
+        for id in 1..=3 {
+            if group.leader().await == id {
+                group.hand_over(None).await;
+            }
+            group.kill(id).await;
+            group.run(id).await;
+        }
+        group
+    }
+
     pub async fn prepare(size: u64, tune: fn(&mut Options)) -> Self {
         let _ = tracing_subscriber::fmt()
             .with_env_filter(std::env::var("TEST_LOG").unwrap_or_else(|_| "off".to_owned()))

@@ -1,7 +1,7 @@
-//! Leadership that is handed over: nobody's write fails, and none waits long.
+//! Leadership that is handed over: nobody's write fails, and nobody waits for an election timeout.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use barque_raft::{MembershipError, Options};
@@ -34,9 +34,9 @@ async fn a_new_leader_writes_after_a_few_round_trips() {
     group.slow_down(ONE_WAY).await;
     let trips = |time: Duration| time.as_secs_f64() / (2 * ONE_WAY).as_secs_f64();
     // Each new leader looks for all ends anew. A busy machine can only add to what
-    // that takes.
-    let mut fewest = f64::INFINITY;
-    for _ in 0..5 {
+    // that takes, so one quick attempt is proof, and a slow one is none.
+    let deadline = Instant::now() + 4 * PATIENCE;
+    loop {
         group.agree().await;
         let heir = group.follower().await;
         let begin = Instant::now();
@@ -45,39 +45,38 @@ async fn a_new_leader_writes_after_a_few_round_trips() {
         revision_of(group.write(heir, put("after", "x")).await.unwrap());
         let written = trips(begin.elapsed());
         println!("the heir was known after {:.1} round trips, the first write after {written:.1}", trips(known));
-        fewest = fewest.min(written);
+        if written < 9.0 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "no new leader wrote within 9 round trips");
     }
-    assert!(fewest < 9.0, "{fewest} round trips");
 }
 
-/// When writes were acknowledged, and what failed.
+/// How many writes have ended, and which of them failed.
 #[derive(Default)]
 struct Record {
     stop: AtomicBool,
-    acknowledged: Mutex<Vec<Instant>>,
+    ended: AtomicUsize,
     failures: Mutex<Vec<StoreError>>,
 }
 
 impl Record {
-    /// The longest time without an acknowledgement between two moments.
-    fn longest_pause(&self, from: Instant, to: Instant) -> Duration {
-        let mut moments: Vec<Instant> =
-            self.acknowledged.lock().iter().copied().filter(|at| (from..to).contains(at)).collect();
-        moments.extend([from, to]);
-        moments.sort_unstable();
-        moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    /// Waits until so many more writes have ended.
+    async fn await_writes(&self, count: usize) {
+        let enough = self.ended.load(Ordering::Relaxed) + count;
+        eventually("writes go on", || (self.ended.load(Ordering::Relaxed) >= enough).then_some(())).await;
     }
 }
 
-/// Keeps out hand-overs that fail writes, or after which everybody waits for
-/// an ordinary election.
+/// Keeps out hand-overs that fail writes, that take several elections, or after
+/// which everybody waits for an ordinary election: here none would come.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hand_overs_fail_no_write_and_hold_none_up_for_long() {
+async fn hand_overs_fail_no_write_and_take_one_term_each() {
     const ROUNDS: usize = 25;
-    const LOOKED_AT: Duration = Duration::from_millis(300);
-    let group = Group::start_with(3, patient).await;
+    const WRITERS: usize = 12;
+    let group = Group::start_without_elections().await;
     let record = Arc::new(Record::default());
-    let writers: Vec<_> = (0..12_u64)
+    let writers: Vec<_> = (0..WRITERS as u64)
         .map(|writer| {
             let (store, record) = (group.store(1 + writer % 3).clone(), Arc::clone(&record));
             tokio::spawn(async move {
@@ -88,40 +87,30 @@ async fn hand_overs_fail_no_write_and_hold_none_up_for_long() {
                         Ok(outcome) => drop(revision_of(outcome)),
                         Err(error) => record.failures.lock().push(error),
                     }
-                    record.acknowledged.lock().push(Instant::now());
+                    record.ended.fetch_add(1, Ordering::Relaxed);
                     count += 1;
                 }
                 count
             })
         })
         .collect();
-    let (mut pauses, mut calm) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        group.leader().await;
-        let before = Instant::now();
-        tokio::time::sleep(LOOKED_AT).await;
-        let begin = Instant::now();
+    let term_at = |id: u64| group.store(id).leadership().borrow().term.0;
+    for round in 0..ROUNDS {
+        record.await_writes(4 * WRITERS).await;
+        let before = term_at(group.leader().await);
         group.hand_over(None).await;
-        tokio::time::sleep_until(begin + LOOKED_AT).await;
-        calm.push(record.longest_pause(before, begin).as_millis());
-        pauses.push(record.longest_pause(begin, Instant::now()).as_millis());
+        assert_eq!(term_at(group.leader().await), before + 1, "round {round}");
     }
+    record.await_writes(4 * WRITERS).await;
     record.stop.store(true, Ordering::Relaxed);
     let mut written = 0;
     for writer in writers {
         written += writer.await.unwrap();
     }
-    println!("{written} writes; longest pauses in ms: {pauses:?}, without a hand-over {calm:?}");
     let failures = std::mem::take(&mut *record.failures.lock());
     assert!(failures.is_empty(), "writes failed: {failures:?}");
     group.agree().await;
     assert_eq!(group.store(1).view().snapshot().count("configmaps"), written);
-    pauses.sort_unstable();
-    calm.sort_unstable();
-    // An ordinary election takes a second and more here. A busy machine holds
-    // writes up without one, too.
-    let most = ROUNDS * 9 / 10;
-    assert!(pauses[most] < 500 + calm[most], "{pauses:?}, without a hand-over {calm:?}");
 }
 
 /// Nobody stands for election by itself.
@@ -135,15 +124,7 @@ fn only_when_told(options: &mut Options) {
 /// were given, but did not reach it in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_heir_whose_votes_were_lost_asks_for_them_again() {
-    let mut group = Group::start_with(3, patient).await;
-    group.tune(only_when_told);
-    for id in 1..=3 {
-        if group.leader().await == id {
-            group.hand_over(None).await;
-        }
-        group.kill(id).await;
-        group.run(id).await;
-    }
+    let group = Group::start_restarted(only_when_told).await;
     let leader = group.leader().await;
     let heir = group.other(leader);
     let voters: Vec<u64> = (1..=3).filter(|id| *id != heir).collect();

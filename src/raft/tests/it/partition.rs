@@ -98,7 +98,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_serves_no_old_state() {
 /// majority of three.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_asks_for_a_read_index_confirms_it() {
-    let group = Group::start_with(3, patient).await;
+    let group = Group::start_without_elections().await;
     let leader = group.leader().await;
     let term = group.store(leader).leadership().borrow().term.0;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -112,8 +112,7 @@ async fn a_follower_that_asks_for_a_read_index_confirms_it() {
         members.iter().all(|member| !member.connected || member.member.id == MasterId(leader)).then_some(())
     })
     .await;
-    // Much sooner than another one is elected.
-    let read = group.store(others[0]).read_barrier(Duration::from_secs(1)).await;
+    let read = group.store(others[0]).read_barrier(PATIENCE).await;
     assert_eq!(read.unwrap(), revision);
     // Nobody else's word counts: not that of one in another term, nor of one that
     // does not say whom it follows, nor the leader's own.
