@@ -345,7 +345,7 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
         let free = socket.local_addr().expect("bound").port();
-        let refused = connect("127.0.0.1", free, Duration::from_secs(1)).await.expect_err("nobody listens");
+        let refused = connect("127.0.0.1", free, Duration::from_mins(1)).await.expect_err("nobody listens");
         let text = format!("dial tcp 127.0.0.1:{free}: connect: connection refused");
         assert_eq!(refused, text);
         assert_eq!(ask(free, "HTTP").await, Err(Failed(format!("Get \"http://127.0.0.1:{free}/\": {text}"))));

@@ -366,7 +366,7 @@ async fn a_pod_lives_survives_its_agent_and_dies() {
     bench.no_containers().await;
     // The directory goes after the containers.
     let directory = bench.dir.path().join("pods").join(bench.uid());
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
+    let deadline = tokio::time::Instant::now() + PATIENCE;
     while directory.exists() {
         assert!(tokio::time::Instant::now() < deadline, "the Pod's directory stays");
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -83,16 +83,23 @@ mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_millis(50);
+    const STEP: Duration = Duration::from_millis(2);
+
+    /// A message every [`STEP`], on a fixed schedule: after a stall, the next one is due before any timeout.
+    fn paced(
+        status: &'static str,
+        positions: impl Iterator<Item = i64>,
+    ) -> impl Stream<Item = Result<Progress, Error>> + Unpin {
+        let start = Instant::now();
+        Box::pin(stream::iter(positions.zip(0_u32..)).then(move |(current, index)| async move {
+            tokio::time::sleep_until(start + STEP * index).await;
+            Ok::<_, Error>(Progress { layer: "l".into(), status: status.into(), current })
+        }))
+    }
 
     /// Messages that take much longer than the timeout in all.
-    async fn outcome(status: &str, positions: impl Iterator<Item = i64>) -> Result<(), Error> {
-        let messages = stream::iter(positions).enumerate().then(|(index, current)| async move {
-            if index > 0 {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-            Ok(Progress { layer: "l".into(), status: status.into(), current })
-        });
-        follow(Box::pin(messages), TIMEOUT, &Downloads::default()).await
+    async fn outcome(status: &'static str, positions: impl Iterator<Item = i64>) -> Result<(), Error> {
+        follow(paced(status, positions), TIMEOUT, &Downloads::default()).await
     }
 
     #[tokio::test]
@@ -104,31 +111,33 @@ mod tests {
     }
 
     /// Whether a pull that falls silent after these messages outlasts another that downloads
-    /// for many timeouts. Either way it is cancelled in the end.
-    async fn outlasts_a_download(steps: &[(&str, i64)]) -> bool {
+    /// for `length` times [`STEP`]. Either way it is cancelled in the end.
+    async fn outlasts_a_download(length: i64, steps: &[(&str, i64)]) -> bool {
         let downloads = Downloads::default();
         let step = |status: &str, current: i64| Progress { layer: "l".into(), status: status.into(), current };
-        let moving = stream::iter(0..200_i64).then(|current| async move {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-            Ok(Progress { layer: "other".into(), status: "Downloading".into(), current })
-        });
         let sent: Vec<Result<Progress, Error>> = steps.iter().map(|&(status, at)| Ok(step(status, at))).collect();
-        let silent = stream::iter(sent).chain(stream::pending());
-        let (first, second) = tokio::join!(
-            async { (follow(Box::pin(moving), TIMEOUT * 100, &downloads).await, Instant::now()) },
-            async { (follow(silent, TIMEOUT, &downloads).await, Instant::now()) },
-        );
-        assert_eq!(first.0, Ok(()));
-        assert!(matches!(second.0, Err(Error::Stalled(_))));
-        second.1 > first.1
+        let moving = follow(paced("Downloading", 0..length), Duration::from_hours(1), &downloads);
+        let mut silent = std::pin::pin!(follow(stream::iter(sent).chain(stream::pending()), TIMEOUT, &downloads));
+        let (outlasts, result) = tokio::select! {
+            // After a stall of the test, the download catches up first.
+            biased;
+            downloaded = moving => {
+                assert_eq!(downloaded, Ok(()));
+                (true, silent.await)
+            }
+            result = &mut silent => (false, result),
+        };
+        assert!(matches!(result, Err(Error::Stalled(_))));
+        outlasts
     }
 
     #[tokio::test]
     async fn a_queued_pull_waits_for_other_downloads_and_a_stalled_download_does_not() {
-        assert!(outlasts_a_download(&[]).await);
-        assert!(outlasts_a_download(&[("Pulling fs layer", 0)]).await);
-        assert!(outlasts_a_download(&[("Pulling fs layer", 0), ("Waiting", 0)]).await);
-        assert!(outlasts_a_download(&[("Downloading", 7), ("Downloading", 7)]).await);
-        assert!(!outlasts_a_download(&[("Downloading", 7), ("Downloading", 8)]).await);
+        let (many_timeouts, a_minute) = (200, 30_000);
+        assert!(outlasts_a_download(many_timeouts, &[]).await);
+        assert!(outlasts_a_download(many_timeouts, &[("Pulling fs layer", 0)]).await);
+        assert!(outlasts_a_download(many_timeouts, &[("Pulling fs layer", 0), ("Waiting", 0)]).await);
+        assert!(outlasts_a_download(many_timeouts, &[("Downloading", 7), ("Downloading", 7)]).await);
+        assert!(!outlasts_a_download(a_minute, &[("Downloading", 7), ("Downloading", 8)]).await);
     }
 }

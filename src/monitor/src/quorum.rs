@@ -264,9 +264,10 @@ mod tests {
     /// Keeps out a critical alert from a master that has just resumed beside a healthy quorum.
     #[test]
     fn a_pause_counts_toward_the_gap_but_not_toward_its_message() {
+        let resumed = Instant::now();
         let loss = Loss::after(10 * SEND_AFTER);
         assert!(loss.age() >= Some(10 * SEND_AFTER));
-        assert!(loss.noticed.elapsed() < SEND_AFTER);
+        assert!(loss.noticed + SEND_AFTER > resumed);
     }
 
     #[test]

@@ -24,8 +24,24 @@ fn tell(outbox: &Outbox, kind: &str, reason: &str) {
     outbox.pod_event(["default", "a", "a"], kind, reason, "", "");
 }
 
+/// Moves the deadlines of what is held an hour ahead, so that a stall of the test releases nothing.
+fn postpone_deadlines(outbox: &Outbox) {
+    let later = Instant::now() + Duration::from_hours(1);
+    let mut inner = outbox.inner.lock();
+    let held: Vec<String> = inner.pods.keys().filter(|uid| inner.linger.holds(uid)).cloned().collect();
+    for uid in held {
+        inner.linger.status(&uid, true, true, later);
+    }
+    let events = inner.linger.held_events();
+    inner.linger.release_events();
+    for _ in 0..events {
+        inner.linger.event(true, later);
+    }
+}
+
 /// Confirms the next batch; gives the uids of its statuses, then the reasons of its Events.
 fn sent(outbox: &Outbox) -> Vec<String> {
+    postpone_deadlines(outbox);
     let Some(batch) = outbox.next_batch() else { return Vec::new() };
     outbox.receipt(&StatusReceipt { sequence: batch.sequence, term: 1, refused: vec![] });
     batch.pods.into_iter().map(|pod| pod.uid).chain(batch.events.into_iter().map(|event| event.reason)).collect()

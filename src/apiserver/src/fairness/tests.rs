@@ -247,7 +247,7 @@ fn requests_are_sorted_into_flows() {
 #[tokio::test]
 async fn a_full_level_queues_refuses_and_recovers() {
     let snapshot = tiny();
-    let fairness = Arc::new(Fairness::new(6, Duration::from_millis(200)));
+    let fairness = Arc::new(Fairness::new(6, Duration::from_mins(10)));
     let robot = robot();
     let first = ask(&fairness, &robot, &snapshot).await.expect("a seat");
     assert_eq!((&*first.flow_schema, &*first.priority_level), ("S", "L"));
@@ -257,7 +257,13 @@ async fn a_full_level_queues_refuses_and_recovers() {
     assert_eq!((&*refused.flow_schema, &*refused.priority_level), ("S", "L"));
     drop(first);
     waiting.await.expect("no panic").expect("its turn came");
-    // Waiting ends by itself, and leaves nothing behind.
+    assert!(fairness.state.lock().present.is_empty());
+}
+
+#[tokio::test]
+async fn waiting_ends_by_itself_and_leaves_nothing_behind() {
+    let (snapshot, robot) = (tiny(), robot());
+    let fairness = Fairness::new(6, Duration::from_millis(20));
     let held = ask(&fairness, &robot, &snapshot).await.expect("a seat");
     assert_eq!(ask(&fairness, &robot, &snapshot).await.err().expect("too late").error.code(), 429);
     drop(held);

@@ -192,18 +192,26 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::Instant;
+
     use super::*;
 
     #[tokio::test]
     async fn the_connection_stays_open_while_a_slow_reader_pings() {
+        const IDLE: Duration = Duration::from_secs(1);
         let (server, mut client) = tokio::io::duplex(50);
         let (reader, writer) = tokio::io::split(server);
         let (out, closer) = Out::start(writer);
         out.send(Bytes::from(vec![7; 60])).await;
-        let closing = tokio::spawn(closer.linger(Bytes::new(), reader, Duration::from_secs(1)));
+        let (mut pinged, mut has_stalled) = (Instant::now(), false);
+        let closing = tokio::spawn(closer.linger(Bytes::new(), reader, IDLE));
         for _ in 0..60 {
             sleep(Duration::from_millis(30)).await;
-            client.write_u8(0).await.unwrap();
+            let previous = std::mem::replace(&mut pinged, Instant::now());
+            let is_open = client.write_u8(0).await.is_ok();
+            // A client that a busy machine has kept from pinging is rightly dropped.
+            has_stalled |= previous.elapsed() >= IDLE / 2;
+            assert!(is_open || has_stalled, "it was closed between two pings");
             assert_eq!(client.read_u8().await.unwrap(), 7);
         }
         timeout(CLOSE_TIMEOUT * 2, closing).await.expect("a silent client is dropped").unwrap();

@@ -224,14 +224,15 @@ async fn wrong_types_are_named() {
 
 #[tokio::test]
 async fn a_body_without_end_times_out_and_one_without_length_is_limited() {
-    let options =
-        ServerOptions { body_limit_bytes: 1_000, body_timeout: Duration::from_millis(50), ..ServerOptions::default() };
+    let options = ServerOptions { body_timeout: Duration::from_millis(50), ..ServerOptions::default() };
     let cluster = Cluster::with(PipelineOptions::default(), options, Limits::default()).await;
     let half =
         futures::stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(b"{"))]).chain(futures::stream::pending());
     let answer = cluster.send(request(Method::POST, CONFIG_MAPS, &[], Body::from_stream(half))).await;
     assert_eq!(answer.code, 408);
     assert!(answer.message().contains("deadline"), "{}", answer.message());
+    let options = ServerOptions { body_limit_bytes: 1_000, ..ServerOptions::default() };
+    let cluster = Cluster::with(PipelineOptions::default(), options, Limits::default()).await;
     let endless = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(Bytes::from_static(&[b' '; 100])));
     let answer = cluster.send(request(Method::POST, CONFIG_MAPS, &[], Body::from_stream(endless))).await;
     assert_eq!(answer.code, 413);

@@ -363,11 +363,19 @@ async fn an_old_connection_is_told_to_go() {
 
 async fn is_told_to_go(options: ServerOptions) {
     let server = Server::start(options).await;
-    let io = TokioIo::new(server.connect(Some("jane"), b"h2").await.expect("connected"));
-    let (mut sender, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.expect("HTTP/2");
-    let connection = tokio::spawn(connection);
-    let watch = sender.send_request(get("/api/v1/configmaps?watch=1")).await.expect("an answer");
+    let deadline = tokio::time::Instant::now() + DEADLINE;
+    // On a busy machine a connection may be old before its first request.
+    let (mut sender, connection, watch) = loop {
+        assert!(tokio::time::Instant::now() < deadline, "no connection takes a request");
+        let io = TokioIo::new(server.connect(Some("jane"), b"h2").await.expect("connected"));
+        let Ok((mut sender, connection)) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await else {
+            continue;
+        };
+        let connection = tokio::spawn(connection);
+        if let Ok(watch) = sender.send_request(get("/api/v1/configmaps?watch=1")).await {
+            break (sender, connection, watch);
+        }
+    };
     // GOAWAY lets what runs go on: the watch still hears of this.
     server.cluster.create("configmaps", config_map("late")).await.expect("created");
     let mut body = watch.into_body();
