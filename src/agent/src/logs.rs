@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use barque_node::allowed_masters::AllowedMasters;
+use barque_node::probes::MasterProbes;
 use barque_proto::v1::agent_streams_server::{AgentStreams, AgentStreamsServer};
 use barque_proto::v1::{ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput, exec_input, port_input};
 use futures::{Stream, StreamExt as _};
@@ -51,6 +52,7 @@ pub async fn serve(
     let allowed = Arc::clone(&masters.allowed);
     let callers = Arc::clone(&allowed);
     let routes = routes.add_service(masters.prompt.service(move |request| callers.admit(request).map(drop)));
+    let routes = routes.add_service(MasterProbes::server(Arc::clone(&masters)));
     let access = Access::new(masters, nodes.first().cloned().unwrap_or_default());
     let endpoints = Endpoints { access, runtime: Arc::clone(&runtime) };
     let routes = Arc::clone(&runtime).add_services(routes, Arc::clone(&allowed));

@@ -15,9 +15,10 @@ use barque_apiserver::{
 use barque_pki::certificates::Certificates;
 use barque_process::errors::chain;
 use barque_proto::v1::agent_streams_client::AgentStreamsClient;
+use barque_proto::v1::probes_client::ProbesClient;
 use barque_proto::v1::{
-    ExecInput, ExecOutput, ExecStart, LogsRequest, PortInput, PortStart, TerminalSize, exec_input, exec_output,
-    port_input,
+    ExecInput, ExecOutput, ExecStart, LogsRequest, PortInput, PortStart, ProbeRequest, TerminalSize, exec_input,
+    exec_output, port_input,
 };
 use barque_sessions::CallbackService;
 use barque_store::Store;
@@ -79,6 +80,20 @@ impl NodeStreams {
         let connected =
             if address.dial_out { self.call_back(node, &address).await } else { self.dial_any(node, &address).await };
         connected.map_err(|error| unreachable_node(node, &error))
+    }
+
+    /// Calls a node's agent, and asks whether it can call the master at `address`. `None` if the agent responds
+    /// but does not tell: it is too old, or knows no such master.
+    pub async fn probe(&self, node: &str, address: &str) -> Result<Option<bool>, StatusError> {
+        let mut agent = ProbesClient::new(self.channel(node).await?);
+        match agent.probe(ProbeRequest { address: address.to_owned() }).await {
+            Ok(reply) => Ok(Some(reply.get_ref().answered)),
+            // Only a failure of the connection has a source.
+            Err(status) => match std::error::Error::source(&status) {
+                Some(cause) => Err(unreachable_node(node, &chain(cause))),
+                None => Ok(None),
+            },
+        }
     }
 
     async fn get(&self, node: &str, path: &str) -> Result<Option<String>, StatusError> {

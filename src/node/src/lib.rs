@@ -10,6 +10,7 @@ mod config;
 pub mod dial_out;
 pub mod masters;
 pub mod options;
+pub mod probes;
 pub mod prompt;
 pub mod renewal;
 pub mod tls;

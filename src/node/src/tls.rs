@@ -10,7 +10,7 @@ use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 use crate::options::Tls;
 
 /// Time to reach a master that is alive.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 window of one stream, in bytes: an assignment must not stall.
 const STREAM_WINDOW: u32 = 1 << 20;
 

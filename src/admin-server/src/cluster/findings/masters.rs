@@ -159,9 +159,12 @@ impl ClusterPaths {
 
     async fn local_report(&self) -> OwnReport {
         let (snapshot, now) = (self.store.view().snapshot(), self.world.now());
+        let mut masters = self.store.members();
+        masters.retain(|master| master.role != MemberRole::Witness);
+        let own = masters.iter().find(|master| master.id == self.store.id()).filter(|_| masters.len() > 1);
         let (health, mut findings, webhooks) = tokio::join!(
             self.health(),
-            self.reporting.agents.findings(&self.nodes, &snapshot, now),
+            self.reporting.agents.findings(&self.nodes, own, &snapshot, now),
             self.pipeline.failing_webhooks(),
         );
         findings.extend(webhooks.into_iter().map(|webhook| api::of_webhook(webhook, self.world.now())));
