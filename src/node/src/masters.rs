@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use barque_network::dead_peers::DeadPeers;
 use barque_process::files;
@@ -216,6 +217,20 @@ impl Masters {
 
     /// A share in a connection to a master.
     pub fn lease(&self, address: &str) -> Result<Lease<'_>, AgentError> {
+        self.share(address, || (self.dial)(address))
+    }
+
+    /// As [`Self::lease`], but a new TCP connection fails unless it is accepted within `timeout`.
+    pub fn lease_within(&self, address: &str, timeout: Duration) -> Result<Lease<'_>, AgentError> {
+        let Some(tls) = &self.tls else { return self.lease(address) };
+        self.share(address, || Ok(tls::endpoint(tls, address)?.connect_timeout(timeout).connect_lazy()))
+    }
+
+    fn share(
+        &self,
+        address: &str,
+        dial: impl FnOnce() -> Result<Channel, AgentError>,
+    ) -> Result<Lease<'_>, AgentError> {
         let mut inner = self.inner.lock();
         let limit = self.sessions_per_connection;
         let shared = inner.connections.get_mut(address).and_then(|all| all.iter_mut().find(|c| c.sessions < limit));
@@ -223,7 +238,7 @@ impl Masters {
             connection.sessions += 1;
             (connection.id, connection.channel.clone())
         } else {
-            let channel = (self.dial)(address)?;
+            let channel = dial()?;
             let id = inner.next_id;
             inner.next_id += 1;
             let connection = Connection { id, channel: channel.clone(), sessions: 1 };

@@ -37,6 +37,10 @@ const REFUSED_DELAY: Duration = Duration::from_secs(3);
 const LASTING: Duration = Duration::from_secs(2);
 /// A node tries a relay only after so long without a session: most elections are over sooner.
 const RELAY_AFTER: Duration = Duration::from_secs(1);
+/// So long after a leader has fallen silent, its link is suspect if another master still follows it...
+const SUSPECT_FOR: Duration = Duration::from_secs(3);
+/// ...and that master is asked to relay unless the leader accepts a connection within this time.
+const SUSPECT_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Between two warnings about failed TLS handshakes.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
 /// Redirects followed without delay.
@@ -96,6 +100,8 @@ struct Past {
     redirect: Option<(String, String)>,
     /// When a failed TLS handshake was last logged.
     warned_at: Option<Instant>,
+    /// The leader of the last session, if that ended in silence.
+    silent_leader: Option<String>,
 }
 
 /// How an attempt ended.
@@ -140,8 +146,13 @@ impl Session {
     pub async fn run(self, shutdown: CancellationToken) {
         let mut delay = RETRY.initial;
         let mut redirects = 0;
-        let mut past =
-            Past { cut_off_since: Instant::now(), hello_timeout: HELLO_TIMEOUT, redirect: None, warned_at: None };
+        let mut past = Past {
+            cut_off_since: Instant::now(),
+            hello_timeout: HELLO_TIMEOUT,
+            redirect: None,
+            warned_at: None,
+            silent_leader: None,
+        };
         loop {
             let begun = Instant::now();
             let attempt = self.attempt(&mut past);
@@ -183,7 +194,17 @@ impl Session {
         let redirect = past.redirect.take();
         let leave = self.masters.leave_to_open().await;
         let address = &*self.masters.pick();
-        let lease = match self.masters.lease(address) {
+        // Simulated nodes that crowd a new leader would only add to its load.
+        let relay = redirect.filter(|(_, leader)| !self.quiet && leader == address).map(|(relay, _)| relay);
+        let is_suspect = relay.is_some()
+            && past.silent_leader.as_deref() == Some(address)
+            && past.cut_off_since.elapsed() < SUSPECT_FOR;
+        let lease = if is_suspect {
+            self.masters.lease_within(address, SUSPECT_CONNECT_TIMEOUT)
+        } else {
+            self.masters.lease(address)
+        };
+        let lease = match lease {
             Ok(lease) => lease,
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
@@ -195,9 +216,8 @@ impl Session {
         if let End::Redirected(Some(leader)) = &end {
             past.redirect = Some((address.to_owned(), leader.clone()));
         }
-        // Simulated nodes that crowd a new leader would only add to its load.
-        let may_relay = matches!(end, End::Unreachable) && !self.quiet && past.cut_off_since.elapsed() >= RELAY_AFTER;
-        let Some((relay, _)) = redirect.filter(|(_, leader)| may_relay && leader == address) else { return end };
+        let may_relay = matches!(end, End::Unreachable) && (is_suspect || past.cut_off_since.elapsed() >= RELAY_AFTER);
+        let Some(relay) = relay.filter(|_| may_relay) else { return end };
         let leave = self.masters.leave_to_open().await;
         let Some(lease) = self.masters.lease_through(&relay, address) else { return end };
         let end = self.attempt_over(lease, leave, past).await;
@@ -355,7 +375,8 @@ impl Session {
         drop(beats);
         // The next master may fall silent too, and its successor soon takes this node for dead.
         let hello_timeout = (*period.borrow() + MIN_PATIENCE).min(HELLO_TIMEOUT);
-        *past = Past { cut_off_since: Instant::now(), hello_timeout, redirect: None, warned_at: None };
+        let silent_leader = matches!(end, End::Silent).then(|| lease.address.clone());
+        *past = Past { cut_off_since: Instant::now(), hello_timeout, redirect: None, warned_at: None, silent_leader };
         // A silent master is missed by each node in its own time.
         if !matches!(end, End::Silent) {
             *absence = absence_after(*period.borrow());

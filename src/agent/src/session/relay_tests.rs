@@ -90,3 +90,29 @@ async fn a_session_is_relayed_until_the_link_to_the_leader_works() {
     let (_, hello) = conversation(&mut direct).await;
     assert_eq!(hello.assignment_version, 7);
 }
+
+/// Keeps out a node that waits for more timeouts after a firewall has begun to drop its calls to the leader.
+#[tokio::test]
+async fn the_first_master_that_still_follows_a_silent_leader_relays() {
+    let certificates = certificates();
+    let (behind_relay, mut relayed, _leader) = certificates.master().await;
+    let (advertised, mut direct, accepting) = certificates.master().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let follower = listener.local_addr().expect("bound");
+    let (mut at_follower, _follower) = serve(&certificates, listener, behind_relay);
+    let dir = tempfile::tempdir().expect("a directory");
+    let _node = start(&certificates, dir.path().into(), &[advertised], None);
+
+    let (silent, _) = conversation(&mut direct).await;
+    let masters = vec![advertised.to_string(), follower.to_string()];
+    let welcome = Welcome { term: 1, cluster_id: "c".into(), heartbeat_period_ms: 50, masters, ..Welcome::default() };
+    silent.say(Heard::Welcome(welcome)).await;
+    // The session's connection stays open, and new ones fail.
+    drop(accepting);
+
+    // The follower redirects only once.
+    let (asked, _) = conversation(&mut at_follower).await;
+    asked.say(Heard::Redirect(Redirect { leader: advertised.to_string(), masters: vec![] })).await;
+    let (_, hello) = conversation(&mut relayed).await;
+    assert_eq!(hello.highest_term, 1);
+}
