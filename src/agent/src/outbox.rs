@@ -21,8 +21,9 @@ use linger::{Linger, is_routine, only_starts};
 
 /// Statuses in one batch.
 const MAX_BATCH_PODS: usize = 200;
-/// Bytes of statuses in one batch, roughly. A heartbeat may have to wait behind them.
-const MAX_BATCH_BYTES: usize = 128 << 10;
+/// Bytes of statuses in one batch, roughly. A heartbeat may have to wait behind them, and must be
+/// acknowledged within 2 s: on 10 Mbit/s, about 70 nodes can send so much at once.
+const MAX_BATCH_BYTES: usize = 32 << 10;
 /// Events in one batch.
 const MAX_BATCH_EVENTS: usize = 100;
 /// Volumes in one batch.

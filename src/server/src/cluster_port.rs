@@ -20,8 +20,11 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tracing::warn;
 
-/// A master that is silent for so long is pinged, and anybody has so long to answer.
+/// A master that is silent for so long is pinged, and has so long to answer.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// How long an agent has to answer a ping. One that downloads an image sends no data, so it is pinged, and the ping
+/// waits behind up to 1 MiB of that image. Pings only free connections: heartbeats decide whether a node is alive.
+const AGENT_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a revoked peer's connection stays open, with new requests refused: a
 /// master that asked for its own removal still gets the response.
 const REVOKED_GRACE: Duration = Duration::from_secs(2);
@@ -86,7 +89,8 @@ pub async fn serve(
         }
         future::ready(None)
     });
-    let for_others = server(node_grace.max(KEEP_ALIVE)).add_routes(routes);
+    let for_others =
+        server(node_grace.max(KEEP_ALIVE)).http2_keepalive_timeout(Some(AGENT_PING_TIMEOUT)).add_routes(routes);
     tokio::select! {
         ended = for_others.serve_with_incoming_shutdown(others, shutdown.cancelled_owned()) => ended,
         ended = for_masters => ended.unwrap_or(Ok(())),

@@ -2,12 +2,14 @@
 //! message: a large assignment may take long, and the reply to a heartbeat waits
 //! behind it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 use tonic::transport::Channel;
@@ -15,6 +17,9 @@ use tower::ServiceExt;
 use tower::util::MapResponse;
 
 const PARTS: u32 = 8;
+/// Added to the timeout in the middle of a message. Where transfers compete for a thin link, TCP's retransmissions
+/// can stall one of them for seconds, and a new session would start that message again from its first byte.
+const MID_MESSAGE_ALLOWANCE: Duration = Duration::from_secs(2);
 
 /// Waits out a timeout in parts, each of which begins when the last was seen to end. So time in which this process
 /// did not get to run is not held against the master, whose response may be waiting unread.
@@ -26,7 +31,17 @@ pub async fn expiry(timeout: Duration) {
 
 /// The timeout for a response of the master, if one is awaited. Copies share it.
 #[derive(Clone, Default)]
-pub struct Echo(watch::Sender<Option<Duration>>);
+pub struct Echo {
+    awaited: watch::Sender<Option<Duration>>,
+    received: Arc<Mutex<Received>>,
+}
+
+/// The last bytes from the master.
+#[derive(Default)]
+struct Received {
+    at: Option<Instant>,
+    is_mid_message: bool,
+}
 
 impl Echo {
     /// A channel of whose answers this one hears.
@@ -40,14 +55,25 @@ impl Echo {
 
     fn of(self, body: Body) -> Body {
         Body::new(body.map_frame::<_, Bytes>(move |frame| {
-            self.0.send_if_modified(|due| due.take().is_some());
+            *self.received.lock() = Received { at: Some(Instant::now()), is_mid_message: true };
+            self.awaited.send_if_modified(|due| due.take().is_some());
             frame
         }))
     }
 
+    /// The last bytes have completed a message.
+    pub fn end_message(&self) {
+        self.received.lock().is_mid_message = false;
+    }
+
+    /// Whether any byte has arrived within this time.
+    pub fn has_heard_within(&self, time: Duration) -> bool {
+        self.received.lock().at.is_some_and(|at| at.elapsed() < time)
+    }
+
     /// Something has to come within this time, unless something is awaited already.
     pub fn expect(&self, timeout: Duration) {
-        self.0.send_if_modified(|awaited| {
+        self.awaited.send_if_modified(|awaited| {
             let is_first = awaited.is_none();
             awaited.get_or_insert(timeout);
             is_first
@@ -56,14 +82,22 @@ impl Echo {
 
     /// Completes when a response is overdue. Only time in which this is polled counts, so it must be kept.
     pub async fn missed(&self) {
-        let mut awaited = self.0.subscribe();
+        let mut awaited = self.awaited.subscribe();
         loop {
             let timeout = *awaited.borrow_and_update();
             tokio::select! {
                 biased;
                 _ = awaited.changed() => {}
-                () = expiry(timeout.unwrap_or_default()), if timeout.is_some() => return,
+                () = self.overdue(timeout.unwrap_or_default()), if timeout.is_some() => return,
             }
+        }
+    }
+
+    async fn overdue(&self, timeout: Duration) {
+        expiry(timeout).await;
+        let is_mid_message = self.received.lock().is_mid_message;
+        if is_mid_message {
+            expiry(MID_MESSAGE_ALLOWANCE).await;
         }
     }
 }
@@ -104,8 +138,26 @@ mod tests {
     async fn a_part_of_a_message_is_an_answer() {
         let echo = Echo::default();
         echo.expect(Duration::ZERO);
+        assert!(!echo.has_heard_within(Duration::MAX));
+        receive_a_byte(&echo).await;
+        assert_eq!(*echo.awaited.borrow(), None);
+        assert!(echo.has_heard_within(Duration::MAX));
+    }
+
+    /// Keeps out large assignments that start again and again on a congested link.
+    #[tokio::test]
+    async fn a_stall_within_a_message_gets_more_time_but_not_for_ever() {
+        let echo = Echo::default();
+        receive_a_byte(&echo).await;
+        echo.expect(Duration::ZERO);
+        let mut missed = std::pin::pin!(echo.missed());
+        // However late this timer fires, at most one part of the allowance has passed by then.
+        assert!(timeout(MID_MESSAGE_ALLOWANCE / PARTS, &mut missed).await.is_err());
+        timeout(Duration::from_mins(1), missed).await.expect("a lasting silence is noticed");
+    }
+
+    async fn receive_a_byte(echo: &Echo) {
         let mut body = echo.clone().of(Body::new(Full::new(Bytes::from_static(&[0]))));
         body.frame().await.expect("a frame").expect("no error");
-        assert_eq!(*echo.0.borrow(), None);
     }
 }

@@ -55,6 +55,9 @@ const SEND_QUEUE: usize = 16;
 const MAX_MESSAGE: usize = 256 << 20;
 /// A master has half a period to answer a heartbeat, and at least so long.
 const MIN_PATIENCE: Duration = Duration::from_secs(2);
+/// Bytes this recent refute probes that find the master's machine dead: those have timed out in the queue of a
+/// congested link. It is about a heartbeat period, and less than the probes need to find a machine that did die.
+const REFUTES_PROBES: Duration = Duration::from_millis(1_100);
 /// A status batch that finds no room in [`SEND_QUEUE`] within this time ends the session.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// A status batch not confirmed within this time ends the session. A leader that responds to heartbeats is far more
@@ -397,7 +400,7 @@ impl Session {
         period: &watch::Sender<Duration>,
         echo: &Echo,
     ) -> End {
-        let mut machine_lost = std::pin::pin!(self.masters.machine_lost(lease.first_hop()));
+        let mut machine_lost = std::pin::pin!(self.machine_lost(lease.first_hop(), echo));
         let mut direct_link = std::pin::pin!(lease.direct_link());
         let mut silence = std::pin::pin!(echo.missed());
         let mut receipt_by: Option<Instant> = None;
@@ -405,6 +408,8 @@ impl Session {
         // and this one, in a restored cluster, has not.
         let mut is_assigned = false;
         let mut retry_at = tick::after(REFUSED_STATUS_RETRY);
+        // That was the `Welcome`.
+        echo.end_message();
         loop {
             // However much there is to be sent meanwhile.
             if Instant::now() >= retry_at {
@@ -439,6 +444,7 @@ impl Session {
                     return End::Lost;
                 }
             };
+            echo.end_message();
             let body = match message {
                 Ok(Some(message)) => message.body,
                 Ok(None) => return End::Lost,
@@ -493,6 +499,16 @@ impl Session {
                     return refused(&refusal.code);
                 }
                 Some(Heard::Welcome(_)) | None => {}
+            }
+        }
+    }
+
+    /// Completes when probes find the machine at `address` dead, and the session does not contradict them.
+    async fn machine_lost(&self, address: &str, echo: &Echo) {
+        loop {
+            self.masters.machine_lost(address).await;
+            if !echo.has_heard_within(REFUTES_PROBES) {
+                return;
             }
         }
     }
