@@ -20,6 +20,7 @@ pub mod network;
 pub mod notifications;
 pub mod operations;
 pub mod pace;
+pub mod ports;
 mod refusal;
 pub mod reissue;
 pub mod remote;

@@ -17,6 +17,7 @@ use crate::messages::CancelledCa;
 use crate::messages::*;
 use crate::network::NetworkStatus;
 use crate::notifications::{Deliveries, Delivery, Gap, Muted};
+use crate::ports::{PortCheck, PortReport};
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
 use crate::timeline::Timeline;
@@ -40,6 +41,9 @@ routes! {
 
     /// Changes nothing, and says what a join with this token requires.
     CheckJoin {} body: JoinCheck = POST "/join/check" => 200 JoinRequirements, JoinToken, Always;
+    /// Changes nothing. The master connects to the joining machine, and lists the members' ports.
+    #[non_exhaustive]
+    CheckJoinPorts {} body: PortCheck = POST "/join/ports" => 200 PortReport, JoinToken, Always;
     /// The cluster as one master sees it.
     GetStatus {} = GET "/cluster" => 200 Status, Url, Always;
     /// The same with all findings, which take longer. With `bucket` the master also reads the newest backup there.

@@ -16,6 +16,7 @@ mod node;
 mod notifications;
 mod operations;
 mod orders;
+mod ports;
 mod reissue;
 mod replace;
 mod revoke;
@@ -176,6 +177,7 @@ impl ClusterPaths {
         router.route(paths, Self::own_authority);
         router.route(paths, Self::cancel_own_ca);
         router.route(paths, Self::check_join);
+        router.route(paths, Self::check_join_ports);
         router.route(paths, Self::export_recovery_key_by_id);
         router.route(paths, Self::rotate_recovery_key);
         router.route(paths, Self::full_status);
