@@ -564,6 +564,54 @@ async fn masters_join_by_token_and_leave_for_good() {
     run_pod(&last, &namespace, "after-a-restart").await;
 }
 
+/// Keeps out a member that is admitted although the masters cannot call it, and a dead master that blocks a join.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_with_a_closed_port_names_it_and_changes_nothing() {
+    let cluster = Cluster::start(Options::default()).await;
+    let kubeconfig = cluster.kubeconfig();
+    await_status(&kubeconfig, "three voters", |s| s["voters"] == 3 && s["reachable"] == 3).await;
+    let token = operate(&kubeconfig, &["token", "create", "--role", "voter"]).await.unwrap();
+    let server = cluster.leader().await.url.unwrap();
+    let ports = PortRange::reserve();
+    let (api, port) = (ports.base(), ports.base() + 1);
+    let join = async |command: &str, name: &str, flags: &str| {
+        let dir = cluster.scratch().join(name);
+        let (etc, data) = (dir.join("etc").display().to_string(), dir.join("data").display().to_string());
+        let mut line = vec![command, token.trim(), "--server", &server, "--name", name, "--address", "127.0.0.1"];
+        line.extend(["--dir", etc.as_str(), "--data-dir", data.as_str()]);
+        line.extend(flags.split(' '));
+        barque(&line).await
+    };
+
+    // A listener on another address is as closed to the masters as one behind a firewall.
+    let master = |host: &str| format!("--api-listen 127.0.0.1:{api} --cluster-listen {host}:{port}");
+    let node = format!("--logs-listen 127.0.0.2:{port}");
+    for (command, name, flags) in [("join", "m4", master("127.0.0.2")), ("join-node", "n1", node.clone())] {
+        // A master that is slow to respond is left out of one attempt.
+        let error = eventually_by_command("each master names the closed port", || async {
+            let refused = join(command, name, &flags).await.unwrap_err();
+            let error =
+                refused.lines().find(|line| line.contains("nothing was changed")).unwrap_or_default().to_owned();
+            let closed = |caller: &str| format!("{caller} cannot connect to this machine at 127.0.0.1:{port}");
+            if ["m1", "m2", "m3"].into_iter().all(|caller| error.contains(&closed(caller))) {
+                Ok(error)
+            } else {
+                Err(refused)
+            }
+        })
+        .await;
+        assert!(!error.contains(&format!(":{api}")), "{error}");
+        assert!(!cluster.scratch().join(name).join("etc").exists());
+    }
+    assert_eq!(member(&status(&kubeconfig).await.unwrap(), "m4"), Value::Null);
+    join("join-node", "n1", &format!("{node} --dial-out")).await.unwrap();
+
+    let dead = cluster.masters().into_iter().find(|master| master.url.as_ref() != Some(&server)).unwrap();
+    cluster.kill(&dead).await;
+    let said = join("join", "m4", &master("127.0.0.1")).await.unwrap();
+    assert!(said.contains("with the id 4"), "the failed join used an id: {said}");
+}
+
 /// Nodes join by token, at once or when somebody has approved them. Keeps out:
 /// machines that nobody let in, and tokens that are good for more than they say.
 #[tokio::test(flavor = "multi_thread")]

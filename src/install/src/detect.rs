@@ -47,6 +47,13 @@ pub fn own_ip(host: &str) -> Option<IpAddr> {
     resolved.filter(|ip| !ip.is_loopback() && own.iter().any(|it| it.0 == *ip)).min()
 }
 
+/// Whether a host is this machine. Its own name often resolves to loopback.
+pub fn is_here(host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']);
+    own_ip(host).is_some()
+        || (host, 0).to_socket_addrs().is_ok_and(|mut resolved| resolved.any(|it| it.ip().is_loopback()))
+}
+
 /// The addresses that other machines may reach; IPv6 only if there is no IPv4.
 pub fn candidates() -> Vec<IpAddr> {
     let is_local = |ip: &IpAddr| match ip {

@@ -17,6 +17,7 @@ use barque_raft::MemberRole;
 use crate::addresses::Reach;
 pub use crate::compat::{run_restore, run_restore_with_plan};
 use crate::config_file::Detail;
+use crate::doctor::ports::Joiner;
 use crate::doctor::{self, Target};
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
@@ -108,6 +109,20 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
         }
         out!("{report}");
         report.into_preflight_result()?;
+        // An installed master invites its own node, and does not use the invitation.
+        let joins = backup.is_none() && (new_master || !roles.master);
+        if let Some(invitation) = request.invitation.as_ref().filter(|_| joins) {
+            let joiner = Joiner {
+                address: &identity.address,
+                reach,
+                dir: Path::new(NODE_DIR),
+                master: new_master.then_some(&request.place),
+                node: new_node.then_some(request.logs_listen),
+            };
+            let report = doctor::ports::check(&joiner, invitation).await?;
+            out!("{report}");
+            report.into_detailed_result()?;
+        }
     }
     let change = relocate::Change {
         identity: &identity,
@@ -148,7 +163,10 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
         let masters = urls.map(|url| api::as_node(&options, &url)).collect::<Result<Vec<_>, _>>()?;
         outln!("Starting {}", systemd::NODE.name);
         systemd::NODE.start().await?;
-        ready::wait(&systemd::NODE, request.timeout, async || pending.node_is_ready(&options, &masters).await).await?;
+        let is_ready = async || pending.node_is_ready(&options, &masters).await;
+        if let Err(error) = ready::wait(&systemd::NODE, request.timeout, is_ready).await {
+            return Err(ready::with_causes(error, &doctor::stalled::node(&installed.known_masters()).await));
+        }
         outln!("Node {} is ready", options.node_name);
     }
     restore::finish(&request.place)?;
@@ -264,7 +282,10 @@ async fn start_master(
     outln!("Starting {}", systemd::MASTER.name);
     systemd::MASTER.start().await?;
     let admin = local_admin(config)?;
-    ready::wait(&systemd::MASTER, timeout, async || pending.master_is_ready(config, admin.as_ref()).await).await?;
+    let is_ready = async || pending.master_is_ready(config, admin.as_ref()).await;
+    if let Err(error) = ready::wait(&systemd::MASTER, timeout, is_ready).await {
+        return Err(ready::with_causes(error, &doctor::stalled::master(config).await));
+    }
     if admin.is_some() {
         outln!("Master {} is ready", config.name);
     } else {

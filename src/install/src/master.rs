@@ -26,8 +26,10 @@ use crate::invitation::Invitation;
 
 pub(crate) const ENCRYPTION_KEYS: &str = "encryption.keys";
 pub(crate) const PKI: &str = "pki";
-/// In `pki`, while a join writes its files.
+/// In `pki`, while a join writes its files. It holds the member's name.
 const JOINING: &str = "joining";
+/// In `pki`: the URL at which this master joined. Until it has received the membership, it knows no other master.
+const JOIN_SERVER: &str = "join-server";
 const CLUSTER_PORT: u16 = 6444;
 /// The id of a cluster's first master.
 const FIRST: u64 = 1;
@@ -98,6 +100,16 @@ pub fn discard_interrupted_join(place: &Place, invitation: &Invitation) -> Resul
         files::remove(&ca)?;
     }
     Ok(())
+}
+
+/// The name of the member whose join into `dir` was interrupted. It is empty if an older version began the join.
+pub(crate) fn interrupted_join(dir: &Path) -> Option<String> {
+    files::read_text(&dir.join(PKI).join(JOINING)).ok().filter(|_| !dir.join(MASTER_CONFIG).exists())
+}
+
+/// The URL at which this master joined, if that was recorded.
+pub(crate) fn join_server(config: &ServerConfig) -> Option<String> {
+    files::read_text(&config.tls.ca.with_file_name(JOIN_SERVER)).ok()
 }
 
 /// Initializes a cluster: its CA, shared keys, and data in which this master is the only member.
@@ -204,7 +216,8 @@ pub async fn join(
 
     let directory = place.dir.join(PKI);
     files::create_dir(&directory)?;
-    files::write(&directory.join(JOINING), b"")?;
+    files::write(&directory.join(JOINING), identity.name.as_bytes())?;
+    files::write(&directory.join(JOIN_SERVER), server.as_bytes())?;
     let secret = |name: &str, content: &Option<String>| match content {
         Some(content) => files::write_secret(&directory.join(name), content.as_bytes()),
         None => Ok(()),

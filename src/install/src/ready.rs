@@ -43,12 +43,21 @@ pub async fn wait(unit: &Unit, timeout: Duration, check: impl AsyncFn() -> Resul
     Err(Error::NotReady { unit: unit.name, reason, journal: unit.journal().await })
 }
 
+/// Puts the causes that were found before the symptom that [`wait`] saw.
+pub fn with_causes(error: Error, causes: &[String]) -> Error {
+    match error {
+        Error::NotReady { unit, reason, journal } if !causes.is_empty() => {
+            Error::NotReady { unit, reason: format!("{} ({reason})", causes.join("; ")), journal }
+        }
+        other => other,
+    }
+}
+
 /// A master serves, and votes if it is a voter. Without a client, as on a witness, only its port is checked.
 pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(), String> {
     listens(config.cluster.listen).await?;
     let Some(admin) = admin.filter(|_| config.role() != MemberRole::Witness) else { return Ok(()) };
-    let address = config.cluster.advertise.as_deref().unwrap_or_default();
-    let hint = |reason: String| format!("{reason}; the other masters must reach {address}");
+    let hint = |reason: String| format!("{reason}; all masters must reach each other's cluster ports");
     api::get(admin, "/readyz").await.map_err(hint)?;
     let votes = api::status(admin).await?.members.iter().any(|member| member.id == config.id && member.voter);
     if votes || config.role() == MemberRole::Learner { Ok(()) } else { Err(hint("it is not a voter yet".to_owned())) }

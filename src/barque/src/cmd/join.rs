@@ -54,6 +54,9 @@ pub async fn run(args: JoinArgs) -> Result<(), Error> {
     let identity = reach.certify(identity, &place.dir);
     master::discard_interrupted_join(&place, &invitation)?;
     args.preflight.master(&identity, reach, &place).await?;
+    if !args.preflight.skip_checks {
+        barque_install::doctor::check_member_ports(&identity, reach, &place, &invitation).await?;
+    }
     let config = master::join(&identity, &place, &invitation, Detail::Full).await?;
     if config.authority_key().is_some() {
         errln!("Wrote an administrator's kubeconfig to {}", place.dir.join("kubeconfig").display());

@@ -75,6 +75,9 @@ pub async fn run(args: JoinNodeArgs) -> Result<(), Error> {
         approval_timeout: Duration::from_secs(args.wait_minutes.saturating_mul(60)),
     };
     args.preflight.node(&spec).await?;
+    if !args.preflight.skip_checks {
+        barque_install::doctor::check_node_ports(&spec, &invitation).await?;
+    }
     let joined = node::join(&spec, &invitation, Detail::Full).await?;
     joined.print_notes();
     outln!("{} joins as a node. Start it:", spec.identity.name);

@@ -5,8 +5,10 @@ mod engine;
 mod host;
 mod machine;
 mod peers;
+pub(crate) mod ports;
 mod rbd;
 mod report;
+pub(crate) mod stalled;
 mod watchdog;
 mod watchdog_trial;
 mod wireguard;
@@ -22,12 +24,15 @@ use barque_process::{err, pidfile};
 use barque_raft::MemberRole;
 use futures::future::join_all;
 
+use self::ports::Joiner;
 use self::report::Level;
 pub use self::report::{Finding, Report};
 pub use self::watchdog_trial::{WatchdogTest, WatchdogTestError};
+use crate::addresses::Reach;
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_DIR, NODE_DATA, NODE_DIR};
-use crate::master::Place;
+use crate::invitation::Invitation;
+use crate::master::{Identity, Place};
 use crate::systemd::{self, Unit};
 use crate::{api, detect, node, ready};
 
@@ -112,10 +117,8 @@ pub(crate) async fn before_install(target: &Target) -> Report {
     }
     findings.push(machine::time_sync().await);
     if let Some(server) = &target.server
-        && let Ok(url) = reqwest::Url::parse(server)
+        && let Some(address) = peers::socket_address(server)
     {
-        let address =
-            format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
         let (skew, round_trip) = tokio::join!(peers::skew(server), peers::round_trip(&address));
         findings.extend(skew);
         findings.push(round_trip);
@@ -153,6 +156,46 @@ pub async fn before_writing(target: &Target, dir: &Path) -> Result<(), Error> {
     }
     err!("{report}");
     report.into_preflight_result()
+}
+
+/// Checks the ports between the cluster and the member that `join` writes files for. Problems go to standard error.
+pub async fn check_member_ports(
+    identity: &Identity,
+    reach: Reach,
+    place: &Place,
+    invitation: &Invitation,
+) -> Result<(), Error> {
+    let joiner = Joiner { address: &identity.address, reach, dir: &place.dir, master: Some(place), node: None };
+    check_ports_before_writing(&joiner, invitation).await
+}
+
+/// As [`check_member_ports`], for `join-node`.
+pub async fn check_node_ports(spec: &node::Spec, invitation: &Invitation) -> Result<(), Error> {
+    let address = spec.identity.address.as_str();
+    let joiner = Joiner { address, reach: spec.reach, dir: &spec.dir, master: None, node: Some(spec.logs_listen) };
+    check_ports_before_writing(&joiner, invitation).await
+}
+
+/// A closed port is an error only if the address is known to be this machine's. Another may be that of
+/// a load balancer, which forwards nothing until the service runs, or of the machine that gets the files.
+async fn check_ports_before_writing(joiner: &Joiner<'_>, invitation: &Invitation) -> Result<(), Error> {
+    let is_default_dir = [MASTER_DIR, NODE_DIR].map(Path::new).contains(&joiner.dir);
+    let is_external = joiner.reach.external.is_some_and(|ip| joiner.address.parse::<IpAddr>() == Ok(ip));
+    let is_this_machine = detect::is_here(joiner.address) || (is_default_dir && is_external);
+    let mut report = if is_this_machine || is_default_dir {
+        ports::check(joiner, invitation).await?
+    } else {
+        let what = format!("the ports between {} and the masters", joiner.address);
+        Report { findings: vec![ports::unchecked(&what, "the files may be for another machine")] }
+    };
+    report.findings.retain(|finding| finding.level != Level::Ok);
+    if !is_this_machine {
+        for finding in &mut report.findings {
+            finding.level = Level::Warn;
+        }
+    }
+    err!("{report}");
+    report.into_detailed_result()
 }
 
 /// Checks what is installed, and that the machine is fit for `roles`: by default both, on a bare machine.

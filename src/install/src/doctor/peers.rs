@@ -25,7 +25,13 @@ const NOTABLE_SKEW_SECONDS: i64 = 2;
 const HARMFUL_SKEW_SECONDS: i64 = 300;
 const PARALLEL_PROBES: usize = 128;
 
-async fn connect(address: impl ToSocketAddrs) -> io::Result<Duration> {
+/// The `host:port` of a URL.
+pub(super) fn socket_address(url: &str) -> Option<String> {
+    let url = reqwest::Url::parse(url).ok()?;
+    Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?))
+}
+
+pub(super) async fn connect(address: impl ToSocketAddrs) -> io::Result<Duration> {
     let start = Instant::now();
     timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(|_| ErrorKind::TimedOut)??;
     Ok(start.elapsed())

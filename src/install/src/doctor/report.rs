@@ -59,6 +59,13 @@ impl Report {
     pub(crate) fn into_preflight_result(self) -> Result<(), Error> {
         self.failures().map_or(Ok(()), |failed| Err(Error::Preflight(failed)))
     }
+
+    /// As [`Self::into_preflight_result`], with each failure's message in the error.
+    pub(crate) fn into_detailed_result(self) -> Result<(), Error> {
+        let failures = self.findings.into_iter().filter(|finding| finding.level == Level::Fail);
+        let messages: Vec<String> = failures.map(|finding| finding.message).collect();
+        if messages.is_empty() { Ok(()) } else { Err(Error::Preflight(messages.join("; "))) }
+    }
 }
 
 impl FromIterator<Finding> for Report {

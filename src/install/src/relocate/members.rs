@@ -1,7 +1,5 @@
 //! What a machine can find out about the other members before it moves.
 
-use std::net::ToSocketAddrs;
-
 use barque_admin::kubeconfig;
 use barque_admin::remote::RemoteError;
 use barque_admin::status::ClusterStatus;
@@ -37,7 +35,8 @@ impl Members {
         peers.extend(actual);
         Ok(Self {
             others: others().map(|it| (it.name.clone(), it.address.clone())).collect(),
-            responds_at: (own.reachable && (responder.is_some() || !is_here(server))).then(|| own.address.clone()),
+            responds_at: (own.reachable && (responder.is_some() || !detect::is_here(server)))
+                .then(|| own.address.clone()),
             peers,
         })
     }
@@ -53,19 +52,12 @@ impl Members {
             return Err(Error::AddressTaken { address: address.to_owned(), member: member.clone() });
         }
         match &self.responds_at {
-            Some(old) if !is_new(old) && !is_here(detect::host_of(old)) => {
+            Some(old) if !is_new(old) && !detect::is_here(detect::host_of(old)) => {
                 Err(Error::RespondsElsewhere { name: name.to_owned(), address: old.clone() })
             }
             _ => Ok(()),
         }
     }
-}
-
-/// Whether a host is this machine. Its own name often resolves to loopback.
-fn is_here(host: &str) -> bool {
-    let host = host.trim_matches(['[', ']']);
-    detect::own_ip(host).is_some()
-        || (host, 0).to_socket_addrs().is_ok_and(|mut resolved| resolved.any(|it| it.ip().is_loopback()))
 }
 
 /// The host of a URL, with brackets if it is an IPv6 address.
@@ -98,7 +90,7 @@ fn other_masters(installed: &Installed, config: &ServerConfig) -> Vec<String> {
     }
     let own = barque_server::announce::client_url(config);
     // A machine that responds at the former address may be the original of this one.
-    urls.retain(|url| Some(url) != own.as_ref() || !is_here(&host(url)));
+    urls.retain(|url| Some(url) != own.as_ref() || !detect::is_here(&host(url)));
     urls.sort();
     urls.dedup();
     urls

@@ -7,6 +7,7 @@ use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::RemoveMember;
 use barque_admin::status::ClusterStatus;
 use barque_admin::token::{authority_hash, key_hash};
+use barque_config::ServerConfig;
 use reqwest::Method;
 use serde_json::json;
 
@@ -39,6 +40,15 @@ pub fn credentials(installed: &Installed, kubeconfig: Option<&Path>) -> Result<O
         return Err(Error::OtherCluster("kubeconfig"));
     }
     Ok(Some(remote))
+}
+
+/// The URL at which a master joined, if the cluster there lists it without a vote. Such a master may never have
+/// learned of the others. For any other, that URL may by now belong to a cluster that was restored without it.
+pub async fn server_of_unfinished_join(client: &Remote, master: &ServerConfig) -> Option<String> {
+    let url = crate::master::join_server(master)?;
+    let status = api::status(&client.at(&url)?).await.ok()?;
+    let own = status.members.iter().find(|member| member.id == master.id && member.name == master.name)?;
+    (!own.voter).then_some(url)
 }
 
 impl Cluster {

@@ -92,8 +92,13 @@ impl Plan {
         let of_node = |path: &PathBuf| {
             node.as_ref().is_some_and(|it| it.tls.key.starts_with(path) || path.starts_with(&it.data_dir))
         };
+        // An interrupted join has written no configuration, and no data but the cluster's settings.
+        let mut master_files = self.master_files();
+        if self.interrupted_join().is_some() {
+            master_files.retain(|path| !["pki", "kubeconfig", "settings"].iter().any(|name| path.ends_with(name)));
+        }
         for (is_configured, paths, flag) in
-            [(master.is_some(), self.master_files(), "--dir"), (node.is_some(), self.node_files(), "--agent-dir")]
+            [(master.is_some(), master_files, "--dir"), (node.is_some(), self.node_files(), "--agent-dir")]
         {
             if let Some(path) = paths.iter().find(|path| !is_configured && !of_node(path)) {
                 self.refuse(format!(
@@ -122,11 +127,15 @@ impl Plan {
             Err(error) => return self.refuse(chain(&error)),
         };
         let named = self.options.server.as_deref().map(barque_admin::address::server_url).transpose()?;
-        let cluster =
-            match Cluster::find(&client, named.into_iter().chain(self.installed.api_urls()).collect(), own_id).await {
-                Ok(cluster) => cluster,
-                Err(reason) => return self.refuse(reason),
-            };
+        let first = match (named, &self.installed.master) {
+            (None, Some(master)) => cluster::server_of_unfinished_join(&client, master).await,
+            (named, _) => named,
+        };
+        let urls = first.into_iter().chain(self.installed.api_urls()).collect();
+        let cluster = match Cluster::find(&client, urls, own_id).await {
+            Ok(cluster) => cluster,
+            Err(reason) => return self.refuse(reason),
+        };
         if let Some(master) = &self.installed.master
             && let Some(other) = cluster.status.members.iter().find(|it| it.id == master.id && it.name != master.name)
         {
@@ -154,6 +163,11 @@ impl Plan {
             }
             Err(reason) => self.refuse(reason),
         }
+    }
+
+    /// The name of a member that the cluster has admitted, and whose files were not all written.
+    fn interrupted_join(&self) -> Option<String> {
+        crate::master::interrupted_join(self.installed.master_dir.as_deref()?)
     }
 
     /// The engine of a node that has run.
@@ -229,6 +243,9 @@ impl Plan {
         {
             cluster_survives = false;
             left.push(format!("barque cluster remove {}", master.name));
+        }
+        if let Some(name) = self.interrupted_join() {
+            left.push(format!("barque cluster remove {}", if name.is_empty() { "NAME" } else { name.as_str() }));
         }
         self.stop_services().await?;
         if let Some(node) = &self.installed.node {
