@@ -1,7 +1,11 @@
-//! One connection to one peer, kept up all the time: it is re-established as
+//! The way to one peer, kept up all the time: it is re-established as
 //! soon as it breaks, and whoever cares hears at once when a peer's process
 //! is gone (its connection is reset and a new one refused), long before a
 //! time-out.
+//!
+//! A link has two connections. Log entries and forwarded writes take the data connection, and everything
+//! else the control connection. TCP delivers in order, so on a single one a heartbeat would wait for every
+//! byte before it, whatever its HTTP/2 stream. The link is up only while both are.
 
 use std::io;
 use std::sync::Arc;
@@ -15,16 +19,10 @@ use barque_proto::v1::peers_client::PeersClient;
 use barque_proto::v1::question::Body as Asked;
 use barque_proto::v1::{Envelope, FollowsReply, FollowsRequest, ReadIndexReply, ReadIndexRequest};
 use barque_store::{MasterId, trace};
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::RwLock;
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -33,20 +31,19 @@ use tracing::{debug, info, warn};
 
 use crate::election::timeouts::Timeouts;
 use crate::options::{Options, Timings};
+use crate::peers::connect::{KeepAlive, connect, has_timed_out};
 use crate::peers::deadlines::hedged;
 use crate::peers::introduction::{Instance, Introduction};
 use crate::peers::latency::PeerLatency;
 use crate::peers::line::Line;
-use crate::peers::tls::{IdentityError, PeerTls, master_of};
-use crate::peers::wire::{Connected, Http2, Wire, WireError, Wiring};
+use crate::peers::tls::IdentityError;
+use crate::peers::wire::{Connected, Wire, WireError, Wiring};
 
-/// HTTP/2 window for the responses of one stream, in bytes.
-const STREAM_WINDOW: u32 = 2 << 20;
-/// The same for one connection, in bytes.
-const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Largest message in either direction, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 96 << 20;
-/// For a ping on a connection for bulk, where it queues behind megabytes of data.
+/// Interval and timeout of pings on the data connection, where they queue behind entries.
+const DATA_PING: Duration = Duration::from_secs(5);
+/// For a ping on a connection for a snapshot, whose loss is costly.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delays between attempts to connect.
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(50));
@@ -107,14 +104,17 @@ impl ConnectError {
 enum State {
     #[default]
     Connecting,
-    Up(Arc<dyn Wire>),
+    Up {
+        control: Arc<dyn Wire>,
+        data: Arc<dyn Wire>,
+    },
     /// Not connected, and the last attempt was refused.
     Refused,
 }
 
 impl State {
     fn is_up(&self) -> bool {
-        matches!(self, Self::Up(wire) if !wire.is_closed())
+        matches!(self, Self::Up { control, data } if !control.is_closed() && !data.is_closed())
     }
 }
 
@@ -125,9 +125,9 @@ pub struct Link {
     state: watch::Sender<State>,
     /// The instance id of the process on this connection; 0 until it has told it.
     instance: AtomicU64,
-    /// For heartbeats and reads.
+    /// For heartbeats and reads, on the control connection.
     short: Line,
-    /// For forwarded writes, which may be large: nothing else waits behind them.
+    /// For forwarded writes, on the data connection.
     writes: Line,
     pub(crate) latency: PeerLatency,
     /// Set during an automatic leadership transfer, whose messages openraft sends.
@@ -226,8 +226,16 @@ impl Link {
     #[must_use]
     pub fn client(&self) -> Option<Client> {
         match &*self.state.borrow() {
-            State::Up(wire) if !wire.is_closed() => Some(client(Transport { wire: Arc::clone(wire) })),
+            state @ State::Up { control, .. } if state.is_up() => Some(client_of(control)),
             _ => None,
+        }
+    }
+
+    /// The same for requests that may be large.
+    pub(crate) fn data_client(&self) -> Result<Client, Status> {
+        match &*self.state.borrow() {
+            state @ State::Up { data, .. } if state.is_up() => Ok(client_of(data)),
+            _ => Err(not_connected()),
         }
     }
 
@@ -281,13 +289,15 @@ impl Link {
     /// # Errors
     /// When the peer cannot be reached, or is not who it should be.
     pub async fn extra_client(&self) -> Result<Client, ConnectError> {
-        let (wire, connection) = self.connect(self.timings.keep_alive_timeout.max(BULK_PING_TIMEOUT)).await?;
+        let timeout = self.timings.keep_alive_timeout.max(BULK_PING_TIMEOUT);
+        let (wire, connection) =
+            self.connect(KeepAlive { interval: self.timings.keep_alive_interval, timeout }).await?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 debug!(%error, "an additional connection to a peer failed");
             }
         });
-        Ok(client(Transport { wire }))
+        Ok(client_of(&wire))
     }
 
     /// Gives the connection up for good.
@@ -308,19 +318,24 @@ impl Link {
             if !delay.is_zero() {
                 let _ = timeout(delay, self.kick.notified()).await;
             }
-            match self.connect(self.timeouts().request(self.timings.keep_alive_timeout)).await {
-                Ok((wire, connection)) => {
+            match self.connect_both().await {
+                Ok(((control, control_end), (data, data_end))) => {
                     (delay, has_warned) = (Duration::ZERO, false);
-                    let client = client(Transport { wire: Arc::clone(&wire) });
+                    let (short, writes) = (client_of(&control), client_of(&data));
                     self.set_instance(None);
-                    self.state.send_replace(State::Up(wire));
+                    self.state.send_replace(State::Up { control, data });
                     let _ = events.send(LinkEvent::Up(self.peer));
                     info!(peer = %self.peer, "connected to peer");
                     let end = tokio::select! {
                         biased;
-                        never = self.short.keep(client.clone()) => match never {},
-                        never = self.writes.keep(client) => match never {},
-                        end = connection => end,
+                        never = self.short.keep(short) => match never {},
+                        never = self.writes.keep(writes) => match never {},
+                        end = control_end => end,
+                        end = data_end => end.inspect_err(|error| if has_timed_out(error) {
+                            // Heartbeats pass, but entries do not. They must not keep such a leader in place.
+                            warn!(peer = %self.peer, "only small messages reach a peer; check the MTU and the bandwidth");
+                            delay = self.timings.keep_alive_timeout;
+                        }),
                     };
                     self.state.send_replace(State::Connecting);
                     let _ = events.send(LinkEvent::Lost(self.peer));
@@ -345,11 +360,19 @@ impl Link {
         }
     }
 
-    async fn connect(&self, ping_timeout: Duration) -> Result<Connected, ConnectError> {
+    /// The control connection, and the data connection.
+    async fn connect_both(&self) -> Result<(Connected, Connected), ConnectError> {
+        let timeout = self.timeouts().request(self.timings.keep_alive_timeout);
+        let control = KeepAlive { interval: self.timings.keep_alive_interval, timeout };
+        let data = KeepAlive { interval: control.interval.max(DATA_PING), timeout: timeout.max(DATA_PING) };
+        tokio::try_join!(biased; self.connect(control), self.connect(data))
+    }
+
+    async fn connect(&self, keep_alive: KeepAlive) -> Result<Connected, ConnectError> {
         let address = self.address();
         let attempt = async {
             match &self.wiring {
-                Wiring::Tls(tls) => self.connect_tls(tls, &address, ping_timeout).await,
+                Wiring::Tls(tls) => connect(tls, self.peer, &address, keep_alive).await,
                 Wiring::Other(wires) => Ok(wires.connect(self.peer, &address).await?),
             }
         };
@@ -357,32 +380,6 @@ impl Link {
             .await
             .map_err(|_| ConnectError::Timeout)??;
         Ok((self.introduction.attach(wire), connection))
-    }
-
-    async fn connect_tls(
-        &self,
-        tls: &PeerTls,
-        address: &str,
-        ping_timeout: Duration,
-    ) -> Result<Connected, ConnectError> {
-        let tcp = TcpStream::connect(address).await?;
-        tcp.set_nodelay(true)?;
-        let name = ServerName::try_from("barque-master").expect("a fixed, valid DNS name");
-        let stream = TlsConnector::from(tls.client()).connect(name, tcp).await?;
-        let found = master_of(stream.get_ref().1.peer_certificates())?;
-        if found != self.peer {
-            return Err(IdentityError::OtherMaster { expected: self.peer, found }.into());
-        }
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .keep_alive_interval(self.timings.keep_alive_interval)
-            .keep_alive_timeout(ping_timeout)
-            .keep_alive_while_idle(true)
-            .handshake(TokioIo::new(stream))
-            .await?;
-        Ok((Arc::new(Http2(sender)), async move { Ok(connection.await?) }.boxed()))
     }
 }
 
@@ -427,7 +424,7 @@ impl Link {
                 if lean {
                     request.metadata_mut().insert(LEAN, MetadataValue::from_static("1"));
                 }
-                Ok(Box::pin(self.connected()?.propose(request)).await?.into_inner())
+                Ok(Box::pin(self.data_client()?.propose(request)).await?.into_inner())
             }
         }
     }
@@ -454,8 +451,12 @@ impl Link {
     }
 
     fn connected(&self) -> Result<Client, Status> {
-        self.client().ok_or_else(|| Status::unavailable("not connected"))
+        self.client().ok_or_else(not_connected)
     }
+}
+
+fn not_connected() -> Status {
+    Status::unavailable("not connected")
 }
 
 fn mismatched() -> Status {
@@ -470,9 +471,9 @@ fn traced<T>(message: T, traces: Option<MetadataValue<Ascii>>) -> Request<T> {
     request
 }
 
-fn client(transport: Transport) -> Client {
+fn client_of(wire: &Arc<dyn Wire>) -> Client {
     let origin = http::Uri::from_static("https://barque-master");
-    PeersClient::with_origin(transport, origin)
+    PeersClient::with_origin(Transport { wire: Arc::clone(wire) }, origin)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }

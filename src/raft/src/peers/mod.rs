@@ -1,8 +1,10 @@
 //! Talking to the other masters: certificates, connections, and both ends of
 //! the `Peers` service.
 
+mod backlog;
 pub(crate) mod candidacy;
 pub(crate) mod common;
+mod connect;
 mod deadlines;
 pub(crate) mod introduction;
 mod latency;

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_faults::Bug;
@@ -32,6 +31,7 @@ use tonic::{Code, Status};
 use crate::error::chain;
 use crate::format::{self, AppendResponse, Decoded, Format};
 use crate::log::cache::size_of;
+use crate::peers::backlog::Backlog;
 use crate::peers::common::CommonEnds;
 use crate::peers::deadlines::stalled;
 use crate::peers::link::{Client, Link, TRANSFER_REASON};
@@ -48,10 +48,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<C, SnapshotDir>;
 const CONNECT_PATIENCE: Duration = Duration::from_millis(200);
 /// A vote waits less: others can answer.
 const VOTE_PATIENCE: Duration = Duration::from_millis(50);
-/// A peer that acknowledges nothing for that long, though its connection
-/// lives, is asked again (its disk may be full or hung). An entry may wait for two slow syncs.
-const STALLED: Duration = Duration::from_secs(15);
-/// The same for a leader that takes silence for consent.
+/// How long a leader waits that takes silence for consent.
 const CONSENT: Duration = Duration::from_millis(100);
 /// Pause after a stream or a vote request that the peer did not want at all.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
@@ -173,16 +170,18 @@ impl PeerNetwork {
         let ended = CancellationToken::new();
         let input = input.take_until(ended.clone().cancelled_owned());
         let open = ended.drop_guard();
-        let mut client = self.client(CONNECT_PATIENCE).await?;
-        let sent = Arc::new(AtomicU64::new(0));
+        self.link.comes_up(CONNECT_PATIENCE).await;
+        let mut client = self.link.data_client().map_err(|status| rpc_error(&status))?;
+        let backlog = Arc::<Backlog>::default();
         let last_sent = Arc::<Mutex<Option<LogId>>>::default();
-        let (counted, noted) = (Arc::clone(&sent), Arc::clone(&last_sent));
+        let (counted, noted) = (Arc::clone(&backlog), Arc::clone(&last_sent));
         let requests = together::requests(input).map(move |request| {
             if barque_faults::bug(Bug::WithoutQuorum) {
                 *noted.lock() = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
             }
-            counted.fetch_add(1, Ordering::Relaxed);
-            append_envelope(&request)
+            let request = append_envelope(&request);
+            counted.sent(request.payload.len());
+            request
         });
         let replies = match client.stream_append(requests).await {
             Ok(replies) => replies.into_inner(),
@@ -191,21 +190,21 @@ impl PeerNetwork {
                 return Err(rpc_error(&status));
             }
         };
-        let state = Some((replies, 0u64));
-        let stream = futures::stream::unfold(state, move |state| {
-            let (sent, last_sent) = (Arc::clone(&sent), Arc::clone(&last_sent));
+        let stream = futures::stream::unfold(Some(replies), move |replies| {
+            let (backlog, last_sent) = (Arc::clone(&backlog), Arc::clone(&last_sent));
             async move {
-                let (mut replies, received) = state?;
-                let patience = if barque_faults::bug(Bug::WithoutQuorum) { CONSENT } else { STALLED };
+                let mut replies = replies?;
                 let reply = loop {
-                    let before = sent.load(Ordering::Relaxed);
-                    match tokio::time::timeout(patience, replies.message()).await {
+                    let due = backlog.timeout();
+                    let wait =
+                        if barque_faults::bug(Bug::WithoutQuorum) { CONSENT } else { due.unwrap_or(Backlog::IDLE) };
+                    match tokio::time::timeout(wait, replies.message()).await {
                         Ok(reply) => break reply,
                         // Only silence in spite of a question is suspicious.
-                        Err(_) if before <= received => {}
+                        Err(_) if due.is_none() => {}
                         Err(_) if barque_faults::bug(Bug::WithoutQuorum) => {
                             let stored = *last_sent.lock();
-                            return Some((Ok(Ok(stored)), Some((replies, received))));
+                            return Some((Ok(Ok(stored)), Some(replies)));
                         }
                         Err(_) => break Err(Status::deadline_exceeded("no entry was acknowledged")),
                     }
@@ -217,7 +216,8 @@ impl PeerNetwork {
                 };
                 match result {
                     Ok(result) => {
-                        let next = result.is_ok().then_some((replies, received + 1));
+                        backlog.acknowledged();
+                        let next = result.is_ok().then_some(replies);
                         Some((Ok(result), next))
                     }
                     Err(status) => Some((Err(rpc_error(&status)), None)),
