@@ -49,6 +49,17 @@ fn a_hung_disk_and_a_cut_link_leave_no_voter_to_spare() {
 }
 
 #[test]
+fn a_broken_link_names_the_blocked_direction_and_port() {
+    let mut members = [1, 2, 3].map(|id| member(id, MemberRole::Voter));
+    members[2].member.address = "10.0.0.3:6444".to_owned();
+    let mut cut = survey(&members, &[told(1, "leader", 9), told(2, "follower", 9), told(3, "follower", 9)]);
+    cut.descriptions.get_mut(&MasterId(2)).unwrap().reaches.pop();
+    let findings = findings::of_members(&compose("c", MasterId(1), 1, &cut), &cut);
+    let link = findings.iter().find(|it| it.code == "MasterLinkDown").unwrap();
+    assert_eq!(link.remedy, "allow TCP from m2 to m3 at 10.0.0.3:6444; run `barque doctor` on both machines");
+}
+
+#[test]
 fn slow_disks_are_named_once_writes_wait_for_them() {
     let members = [1, 2, 3].map(|id| member(id, MemberRole::Voter));
     let mut slow = survey(&members, &[told(1, "leader", 9), told(2, "follower", 9), told(3, "follower", 9)]);

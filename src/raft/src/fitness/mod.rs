@@ -11,6 +11,7 @@ mod tests;
 pub(crate) mod verdict;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use barque_store::MasterId;
@@ -25,6 +26,7 @@ use self::verdict::{Signs, Unfit};
 use crate::store::Core;
 use crate::store::beginning::Stage;
 use crate::store::describe::Description;
+use crate::store::relayed::Report;
 use crate::store::status::{MemberStatus, majority};
 
 /// The header of a description that holds the verdict. Versions up to 0.3.0 send none.
@@ -36,7 +38,7 @@ const SYNC_POLL: Duration = Duration::from_millis(50);
 /// the time for which the peer has synced none of the committed entries that it lacks.
 pub(crate) fn of_peer(headers: &MetadataMap, description: &Description, unsynced_for: Duration) -> Option<Unfit> {
     if let Some(header) = headers.get(HEADER) {
-        return serde_json::from_slice(header.as_bytes()).unwrap_or(Some(Unfit::Other));
+        return Unfit::from_json(header.as_bytes());
     }
     let defect = lacks_data(description.stage).or(description.leader.is_none().then_some(Unfit::OutOfSync));
     defect.or((unsynced_for > MAX_WRITE).then_some(Unfit::DiskStalled))
@@ -132,10 +134,18 @@ impl Core {
         members
     }
 
-    fn survey_of(&self, descriptions: BTreeMap<MasterId, Description>) -> Survey {
-        let verdicts = descriptions.keys().filter_map(|id| Some((*id, self.verdict_on(*id)?))).collect();
+    /// Adds what others have passed on about the members that this master cannot call.
+    fn survey_of(&self, mut descriptions: BTreeMap<MasterId, Description>) -> Survey {
+        let mut verdicts: BTreeMap<_, _> =
+            descriptions.keys().filter_map(|id| Some((*id, self.verdict_on(*id)?))).collect();
         let is_short = |id: &MasterId| matches!(self.cpu_time_of(*id), CpuTime::Short | CpuTime::Limited);
         let short_of_cpu = descriptions.keys().copied().filter(is_short).collect();
+        for Report { description, unfit, .. } in self.relayed_reports() {
+            if let Entry::Vacant(entry) = descriptions.entry(description.id) {
+                verdicts.extend(unfit.map(|why| (description.id, why)));
+                entry.insert(description);
+            }
+        }
         Survey { members: self.status().members, descriptions, verdicts, short_of_cpu }
     }
 }

@@ -19,7 +19,7 @@ const MAX_VOTERS: usize = 11;
 pub struct Survey {
     /// All members.
     pub members: Vec<MemberStatus>,
-    /// What those that respond say of themselves.
+    /// What those that respond say of themselves, to this master or to one that passes it on.
     pub descriptions: BTreeMap<MasterId, Description>,
     /// Those among them that are unfit.
     pub verdicts: BTreeMap<MasterId, Unfit>,
@@ -51,7 +51,8 @@ impl Survey {
     pub fn survives(&self, is_lost: impl Fn(&Member) -> bool) -> bool {
         let needed = majority(self.voters().count());
         let mut left: Vec<&Member> = self.fit_voters().filter(|it| !is_lost(it)).collect();
-        while let Some(weak) = left.iter().position(|a| left.iter().filter(|b| self.are_linked(a, b)).count() < needed)
+        while let Some(weak) =
+            left.iter().position(|a| left.iter().filter(|b| self.are_linked(a.id, b.id)).count() < needed)
         {
             left.swap_remove(weak);
         }
@@ -74,13 +75,42 @@ impl Survey {
 
     /// The pairs of running members that are not connected both ways, by name.
     pub fn cut_links(&self) -> BTreeSet<(&str, &str)> {
+        let ordered = self.blocked_calls().into_iter().map(|(a, b)| if a.id < b.id { (a, b) } else { (b, a) });
+        ordered.map(|(a, b)| (&*a.name, &*b.name)).collect()
+    }
+
+    /// Each running member that reports that it cannot call another, with that one.
+    pub fn blocked_calls(&self) -> Vec<(&Member, &Member)> {
         // One that joins does not know the others yet.
         let is_up = |it: &&Member| {
             self.unfit(it.id) != Some(Unfit::NoData) && self.descriptions.values().any(|by| by.reaches.contains(&it.id))
         };
         let up: Vec<&Member> = self.members.iter().map(|it| &it.member).filter(is_up).collect();
-        let pairs = up.iter().flat_map(|a| up.iter().map(move |b| (*a, *b)));
-        pairs.filter(|(a, b)| a.id < b.id && !self.are_linked(a, b)).map(|(a, b)| (&*a.name, &*b.name)).collect()
+        let pairs = up.iter().flat_map(|from| up.iter().map(move |to| (*from, *to)));
+        pairs.filter(|(from, to)| from.id != to.id && !self.calls(from.id, to.id)).collect()
+    }
+
+    /// The voters that a member is linked with, itself included if it votes.
+    pub(crate) fn linked_voters(&self, id: MasterId) -> impl Iterator<Item = MasterId> {
+        self.voters().map(|it| it.id).filter(move |voter| self.are_linked(id, *voter))
+    }
+
+    /// Whether a voter could lead, as far as links go.
+    pub(crate) fn is_linked_with_majority(&self, id: MasterId) -> bool {
+        self.linked_voters(id).count() >= majority(self.voters().count())
+    }
+
+    /// Why a learner gets no vote yet. Each voter raises the quorum, so it has to count towards it at once.
+    pub(crate) fn promotion_obstacle(&self, learner: &Member, leader: MasterId) -> Option<String> {
+        let (id, name) = (learner.id, &learner.name);
+        if !self.are_linked(id, leader) {
+            return Some(format!("{name} and the leader cannot call each other both ways"));
+        }
+        if let Some(why) = self.unfit(id) {
+            return Some(format!("{name} is unfit: {why}"));
+        }
+        let has_majority = self.linked_voters(id).count() + 1 >= majority(self.voters().count() + 1);
+        (!has_majority).then(|| format!("{name} is not linked both ways with a majority of the voters"))
     }
 
     /// Whether clients may be better off elsewhere: another master is fit, or those
@@ -102,9 +132,14 @@ impl Survey {
         self.voters().filter(|it| self.unfit(it.id).is_none())
     }
 
-    /// Whether neither reports that it lacks the other.
-    fn are_linked(&self, a: &Member, b: &Member) -> bool {
-        let reaches = |from: MasterId, to| self.descriptions.get(&from).is_none_or(|it| it.reaches.contains(&to));
-        reaches(a.id, b.id) && reaches(b.id, a.id)
+    /// The one rule for links: each can call the other. A follower needs both, because the leader
+    /// sends it entries on one connection, and it sends its reads and writes on another.
+    pub(crate) fn are_linked(&self, a: MasterId, b: MasterId) -> bool {
+        self.calls(a, b) && self.calls(b, a)
+    }
+
+    /// True unless the first reports that it lacks the second.
+    fn calls(&self, from: MasterId, to: MasterId) -> bool {
+        self.descriptions.get(&from).is_none_or(|it| it.reaches.contains(&to))
     }
 }

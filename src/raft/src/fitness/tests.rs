@@ -58,6 +58,30 @@ fn a_cut_link_is_told_from_a_dead_member() {
 }
 
 #[test]
+fn a_link_counts_only_if_it_works_both_ways() {
+    let closed_port = survey("fff", &[(2, 1), (3, 1)]);
+    let calls = closed_port.blocked_calls().into_iter().map(|(from, to)| (from.id.0, to.id.0));
+    assert_eq!(Vec::from_iter(calls), [(2, 1), (3, 1)]);
+    assert_eq!([1, 2, 3].map(|id| closed_port.linked_voters(MasterId(id)).count()), [1, 2, 2]);
+}
+
+#[test]
+fn a_learner_is_promoted_only_while_it_is_fit_and_linked() {
+    let obstacle = |members, cut: &[(u64, u64)]| {
+        let mut survey = survey(members, cut);
+        survey.members[1].voter = false;
+        survey.promotion_obstacle(&survey.members[1].member, MasterId(1))
+    };
+    assert_eq!(obstacle("ff", &[]), None);
+    assert_eq!(obstacle("fffd", &[]), None);
+    assert_eq!(obstacle("fff", &[(2, 3)]), None);
+    assert_eq!(obstacle("ff", &[(2, 1)]).unwrap(), "m2 and the leader cannot call each other both ways");
+    assert_eq!(obstacle("fh", &[]).unwrap(), "m2 is unfit: its disk does not finish writes");
+    let minority = obstacle("fffff", &[(2, 3), (4, 2), (5, 2)]);
+    assert_eq!(minority.unwrap(), "m2 is not linked both ways with a majority of the voters");
+}
+
+#[test]
 fn clients_are_sent_away_only_if_another_master_may_be_better() {
     for voters in ["hff", "odd", "odw", "ooddd"] {
         assert!(survey(voters, &[]).may_serve_without(MasterId(1)), "{voters}");

@@ -30,6 +30,11 @@ pub enum Unfit {
 }
 
 impl Unfit {
+    /// A peer's verdict, which is `null` if it is fit.
+    pub(crate) fn from_json(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).unwrap_or(Some(Self::Other))
+    }
+
     /// Whether the fault is in its disk, so that no other leader would cure it.
     pub fn is_of_disk(self) -> bool {
         matches!(self, Self::DiskFull | Self::DiskFailed | Self::DiskStalled)

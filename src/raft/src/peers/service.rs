@@ -462,6 +462,7 @@ impl Peers for PeerService {
         let mut response = Response::new(self.core.describe().reply(&self.core.cluster_id, digests));
         self.core.sign_description(response.metadata_mut());
         self.core.send_verdict(response.metadata_mut());
+        self.core.respond_relayed(sender, request.metadata(), response.metadata_mut());
         if self.core.beginning.is_rebuilt() || self.core.epoch > Epoch::default() {
             response.metadata_mut().insert(BOOTSTRAPPED, MetadataValue::from_static("1"));
         }

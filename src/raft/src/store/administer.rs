@@ -382,16 +382,29 @@ impl Core {
         self.change_then(add).await
     }
 
+    /// On the leader: why a member cannot have a vote now; `None` if it can, or has one.
+    pub(crate) async fn promotion_obstacle(&self, id: MasterId) -> Result<Option<String>, MembershipError> {
+        let status = self.status();
+        let member = find(&status, id)?;
+        if member.voter {
+            return Ok(None);
+        }
+        let silent = || Some(format!("{} is not connected", member.member.name));
+        if !member.connected {
+            return Ok(silent());
+        }
+        if let Some(lag) = lagging(member) {
+            return Ok(Some(lag));
+        }
+        // What it said a moment ago does not count.
+        if self.ask(id).await.is_none() {
+            return Ok(silent());
+        }
+        Ok(self.recent_survey().promotion_obstacle(&member.member, self.id))
+    }
+
     async fn promote(self: &Arc<Self>, id: MasterId, deadline: Instant) -> Result<(), MembershipError> {
-        let obstacle = |status: &Status| {
-            let member = find(status, id)?;
-            if member.voter {
-                return Ok(None);
-            }
-            let connected = (!member.connected).then(|| format!("{} is not connected", member.member.name));
-            Ok::<_, MembershipError>(connected.or_else(|| lagging(member)))
-        };
-        self.wait_until_clear(obstacle, deadline).await?;
+        self.wait_until_clear(|| self.promotion_obstacle(id), deadline).await?;
         let status = self.status();
         // A promotion shows as soon as it is appended, but is done only once it is committed.
         let is_committed =
@@ -415,9 +428,9 @@ impl Core {
     }
 
     /// Waits until nothing stands in the way; what does then is the refusal.
-    async fn wait_until_clear(
+    async fn wait_until_clear<F: Future<Output = Result<Option<String>, MembershipError>>>(
         &self,
-        obstacle: impl Fn(&Status) -> Result<Option<String>, MembershipError> + Send + Sync,
+        obstacle: impl Fn() -> F,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
         // Some of the time is for what comes afterwards.
@@ -429,7 +442,7 @@ impl Core {
             if leader != Some(self.id) {
                 return Err(MembershipError::NotLeader { leader });
             }
-            match obstacle(&self.status())? {
+            match obstacle().await? {
                 None => return Ok(()),
                 Some(text) if Instant::now() >= until => return refused(text),
                 Some(_) => tokio::time::sleep(POLL).await,
@@ -500,10 +513,16 @@ impl Core {
         if to == self.id {
             return Ok(());
         }
-        let obstacle = |status: &Status| {
-            let member = find(status, to)?;
+        let obstacle = || async {
+            let status = self.status();
+            let member = find(&status, to)?;
+            let name = &member.member.name;
             let unfit = self.observed.unfit(to).filter(|why| why.is_of_disk());
-            Ok(unfit.map(|why| format!("{} is unfit: {why}", member.member.name)).or_else(|| cannot_lead(member)))
+            let unlinked = || {
+                let is_linked = self.recent_survey().is_linked_with_majority(to);
+                (!is_linked).then(|| format!("{name} is not linked both ways with a majority of the voters"))
+            };
+            Ok(unfit.map(|why| format!("{name} is unfit: {why}")).or_else(|| cannot_lead(member)).or_else(unlinked))
         };
         self.wait_until_clear(obstacle, deadline).await?;
         let leads = self.hand_to(to, MAX_WAIT).await?;

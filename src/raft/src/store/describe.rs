@@ -1,13 +1,15 @@
 //! What masters tell about themselves: once a second each asks the others,
 //! which also measures the round trips.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_proto::v1::{Acknowledged, DescribeReply, DescribeRequest, RoundTrip, StateDigest, Timing};
 use barque_store::{MasterId, Revision, Term};
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -22,13 +24,14 @@ use crate::store::Core;
 use crate::store::beginning::Stage;
 use crate::store::node_links::NodeLinks;
 use crate::store::register::REMOVED;
+use crate::store::relayed::Report;
 
 /// How often masters ask each other.
 const PERIOD: Duration = Duration::from_secs(1);
 /// For one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// What was told this long ago does not count any more.
-const FRESH: Duration = Duration::from_secs(4);
+pub(crate) const FRESH: Duration = Duration::from_secs(4);
 
 /// What a master tells about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -223,6 +226,20 @@ impl Observed {
         self.0.lock().get(&peer)?.unfit
     }
 
+    /// A peer's last description and verdict.
+    pub fn report(&self, peer: MasterId) -> Option<Report> {
+        let peers = self.0.lock();
+        let entry = peers.get(&peer)?;
+        let (description, at) = entry.told.clone()?;
+        Some(Report { description, unfit: entry.unfit, at })
+    }
+
+    /// Whether a peer last said that it cannot call a member.
+    pub fn lacks(&self, peer: MasterId, member: MasterId) -> bool {
+        let peers = self.0.lock();
+        peers.get(&peer).and_then(|peer| peer.told.as_ref()).is_some_and(|(told, _)| !told.reaches.contains(&member))
+    }
+
     /// A peer's disk, if it has reported a sync and still responds.
     pub fn disk(&self, peer: MasterId) -> Option<PeerDisk> {
         let peers = self.0.lock();
@@ -337,8 +354,10 @@ impl Core {
     pub(crate) async fn ask(&self, peer: MasterId) -> Option<Description> {
         let link = self.links.get(peer)?;
         let mut client = link.client()?;
+        let mut request = tonic::Request::new(DescribeRequest {});
+        self.request_relayed(peer, request.metadata_mut());
         let began = Instant::now();
-        match timeout(link.timeouts().request(ANSWER_TIMEOUT), client.describe(DescribeRequest {})).await {
+        match timeout(link.timeouts().request(ANSWER_TIMEOUT), client.describe(request)).await {
             Ok(Ok(reply)) => {
                 self.guard.note_description(&link, reply.metadata());
                 let (headers, reply, _) = reply.into_parts();
@@ -351,6 +370,8 @@ impl Core {
                 }
                 // Whoever finds that the peer has told something relies on the above.
                 self.observed.note(peer, took, told.clone(), &headers);
+                self.relayed.forget(peer);
+                self.receive_relayed(peer, &headers);
                 let same = Epoch::of(told.term.0) == self.epoch;
                 let known = |id: &MasterId| same && self.membership_node(*id).is_some() && *id != self.id;
                 self.remember_acknowledged(
@@ -385,14 +406,26 @@ impl Core {
     }
 }
 
-/// Asks the others again and again.
+/// Asks the others again and again. One that is silent delays no request to another.
 pub(crate) async fn observe(core: Arc<Core>) {
+    let core = &*core;
     let mut tick = core.schedule.every(PERIOD);
+    let (mut requests, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
-        tick.tick().await;
+        tokio::select! {
+            biased;
+            Some(peer) = requests.next() => {
+                asked.remove(&peer);
+                continue;
+            }
+            () = tick.tick() => {}
+        }
         let peers: Vec<MasterId> = core.links.all().into_iter().map(|(id, _)| id).collect();
         core.observed.retain(&peers);
         core.acknowledged.lock().retain(|id, _| peers.contains(id));
-        join_all(peers.iter().map(|peer| core.ask(*peer))).await;
+        requests.extend(peers.into_iter().filter(|peer| asked.insert(*peer)).map(|peer| async move {
+            core.ask(peer).await;
+            peer
+        }));
     }
 }

@@ -225,6 +225,9 @@ pub(crate) async fn leave_bad_disk(core: Arc<Core>) {
         } else if disks.is_outlier(core.timings.slow_disk.min(MAX_WRITE)) {
             let mut heirs = core.heirs();
             heirs.retain(|id| core.observed.disk(*id).is_some_and(|peer| disks.is_slower_than(peer)));
+            // Any other would give leadership back.
+            let survey = core.recent_survey();
+            heirs.retain(|id| survey.is_linked_with_majority(*id));
             (heirs, if disks.write_time() > HUNG_WRITE { Reason::Unfit } else { Reason::SlowDisk })
         } else {
             continue;

@@ -14,10 +14,12 @@ pub(crate) mod identity;
 pub(crate) mod node_links;
 mod pace;
 pub(crate) mod placement;
+mod placer;
 pub(crate) mod propose;
 pub mod quota;
 pub(crate) mod reads;
 pub mod register;
+pub(crate) mod relayed;
 mod schedule;
 pub mod status;
 mod steward;
@@ -191,6 +193,7 @@ pub(crate) struct Core {
     pub placement: Placement,
     /// What the others told last.
     pub observed: Observed,
+    pub relayed: relayed::Relayed,
     /// What this master reports about its links to the nodes.
     pub node_links: Mutex<node_links::NodeLinks>,
     /// Members without a vote that the cluster was founded with, until they
@@ -258,8 +261,12 @@ impl Core {
         let mut heirs = self.status().members;
         heirs.retain(|m| m.may_lead() && m.member.id != self.id);
         heirs.retain(|m| !self.observed.unfit(m.member.id).is_some_and(Unfit::is_of_disk));
-        // Another verdict may date from before the last election.
-        heirs.sort_by_cached_key(|m| (self.observed.unfit(m.member.id).is_some(), m.lag.unwrap_or(u64::MAX)));
+        // Another verdict may date from before the last election, and a link may be back.
+        let survey = self.recent_survey();
+        heirs.sort_by_cached_key(|m| {
+            let (id, lag) = (m.member.id, m.lag.unwrap_or(u64::MAX));
+            (!survey.is_linked_with_majority(id), self.observed.unfit(id).is_some(), lag)
+        });
         heirs.into_iter().map(|m| m.member.id).collect()
     }
 }
@@ -399,6 +406,7 @@ impl RaftStore {
             reads_level: options.reads,
             placement: options.placement,
             observed: Observed::default(),
+            relayed: relayed::Relayed::default(),
             node_links: Mutex::default(),
             planned: Mutex::default(),
             turns: tokio::sync::Mutex::default(),
@@ -526,8 +534,8 @@ impl RaftStore {
     /// learner becomes a voter.
     ///
     /// # Errors
-    /// When there is no leader, or it refuses: the member must be connected
-    /// and have nearly caught up.
+    /// When there is no leader, or it refuses: the member must be fit,
+    /// be linked both ways, and have nearly caught up.
     pub async fn promote(&self, id: MasterId, wait: Duration) -> Result<(), MembershipError> {
         self.core.administer(Order::Promote { id }, wait).await
     }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::fitness::cpu::CpuTime;
 use crate::measure::Measured;
 use crate::options::Placement;
+use crate::store::status::majority;
 
 /// A measurement older than this says nothing about now.
 const OUTDATED: Duration = Duration::from_secs(30);
@@ -26,7 +27,9 @@ pub(crate) struct Facts {
     pub witness: bool,
     /// Fit, nearly caught up, with room on its disk.
     pub able: bool,
-    /// Voters that it reaches, itself included.
+    /// Fit, with room on its disk, and so near the leader's log that it needs no snapshot.
+    pub can_catch_up: bool,
+    /// Voters that it is linked with both ways, itself included.
     pub reach: usize,
     /// Most nodes that respond to any master do not respond to it.
     pub isolated: bool,
@@ -104,13 +107,24 @@ pub(crate) fn better(leader: &Facts, others: &[Facts], rules: &Placement) -> Opt
         let anyone = best(&healthy).or_else(|| best(&|_| true));
         return anyone.map(|id| (id, Reason::Witness));
     }
+    let quorum = majority(others.len() + 1);
+    let is_better_linked = |facts: &Facts| facts.reach > leader.reach && facts.reach >= quorum;
     if !leader.able
-        && let Some(id) = best(&healthy)
+        && let Some(id) = best(&|facts| facts.reach >= quorum && healthy(facts))
     {
         return Some((id, Reason::Unfit));
     }
-    if let Some(id) = best(&|facts| facts.reach > leader.reach && healthy(facts)) {
+    if let Some(id) = best(&|facts| is_better_linked(facts) && healthy(facts)) {
         return Some((id, Reason::HalfCut));
+    }
+    // A leader that a majority cannot call gives way to a slow master too. If it cannot call one, a witness
+    // passes its log and the leadership on.
+    if leader.reach < quorum {
+        let has_successor = others.iter().any(|it| !it.witness && it.can_catch_up && is_better_linked(it));
+        let witness = others.iter().find(|it| has_successor && it.witness && it.able && is_better_linked(it));
+        if let Some(id) = best(&is_better_linked).or(witness.map(|it| it.id)) {
+            return Some((id, Reason::HalfCut));
+        }
     }
     if leader.isolated
         && let Some(id) = best(&|f| !f.isolated && f.reach >= leader.reach && healthy(f))

@@ -13,6 +13,7 @@ fn voter(id: u64, zone: &str) -> Facts {
         zone: zone.to_owned(),
         witness: false,
         able: true,
+        can_catch_up: true,
         reach: 3,
         isolated: false,
         cpu: CpuTime::Enough,
@@ -60,6 +61,22 @@ fn a_half_cut_leader_gives_way_to_one_that_reaches_more() {
     // If a voter is down, nobody reaches it.
     let others = [Facts { reach: 2, ..voter(2, "b") }, Facts { able: false, reach: 0, ..voter(3, "a") }];
     assert_eq!(heir(&leader, &others, &[]), None);
+}
+
+#[test]
+fn a_leader_that_a_majority_cannot_call_gives_way_to_whoever_can_be_elected() {
+    let linked = |id, reach| Facts { reach, ..voter(id, "a") };
+    let slow = Facts { sync: Some(measured(3_000)), ..linked(2, 2) };
+    let out_of_reach = Facts { able: false, ..linked(3, 2) };
+    assert_eq!(heir(&linked(1, 1), &[slow, out_of_reach.clone()], &[]), Some((2, Reason::HalfCut)));
+    assert_eq!(heir(&linked(1, 1), &[linked(2, 2), linked(3, 2), linked(4, 1), linked(5, 1)], &[]), None);
+
+    let witness = |reach| Facts { witness: true, ..linked(2, reach) };
+    assert_eq!(heir(&linked(1, 1), &[witness(2), out_of_reach.clone()], &[]), Some((2, Reason::HalfCut)));
+    // The witness would keep the leadership, or give it back.
+    let far_behind = Facts { can_catch_up: false, ..out_of_reach.clone() };
+    assert_eq!(heir(&linked(1, 1), &[witness(2), far_behind], &[]), None);
+    assert_eq!(heir(&linked(1, 2), &[witness(3), out_of_reach], &[]), None);
 }
 
 #[test]

@@ -7,20 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_store::{MasterId, Term};
+use barque_store::Term;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::fitness::verdict::Unfit;
-use crate::measure::Measured;
 use crate::options::Member;
 use crate::store::Core;
-use crate::store::administer::{CAUGHT_UP, Order};
+use crate::store::administer::Order;
 use crate::store::beginning::Stage;
-use crate::store::placement::{Facts, Reason, better};
+use crate::store::placer::Placer;
 use crate::store::register::rows;
-use crate::store::status::{MemberStatus, Status};
-use crate::types::MemberRole;
+use crate::store::status::MemberStatus;
 
 /// How often a leader looks.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -35,14 +32,6 @@ const LEVEL_PERIOD: Duration = Duration::from_millis(500);
 const ENTRY_PERIOD: Duration = Duration::from_secs(2);
 /// For one change.
 const WAIT: Duration = Duration::from_secs(10);
-/// A leader hands over to one that lacks at most so many entries.
-const WITNESS_LAG: u64 = 0;
-
-/// A wish to hand over, and since when it has been there.
-struct Wish {
-    reason: Reason,
-    since: Instant,
-}
 
 /// See the module's documentation.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -51,8 +40,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut entry_due = Instant::now();
     let mut register_due = Instant::now();
     let mut level_due = Instant::now();
-    let mut leads: Option<(Term, Instant)> = None;
-    let mut wish: Option<Wish> = None;
+    let mut leads: Option<(Term, Placer)> = None;
     loop {
         tokio::select! {
             biased;
@@ -70,16 +58,11 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         let leadership = *core.leadership.borrow();
         if leadership.leader != Some(core.id) || !leadership.established {
-            (leads, wish) = (None, None);
+            leads = None;
             continue;
         }
-        let since = match leads {
-            Some((term, since)) if term == leadership.term => since,
-            _ => {
-                leads = Some((leadership.term, Instant::now()));
-                Instant::now()
-            }
-        };
+        leads.take_if(|(term, _)| *term != leadership.term);
+        let (_, placer) = leads.get_or_insert_with(|| (leadership.term, Placer::new()));
         if !witness {
             let idle = core.turns.try_lock().is_ok();
             if idle {
@@ -110,7 +93,7 @@ pub(crate) async fn run(core: Arc<Core>) {
                 }
             }
         }
-        core.place(since, &mut wish).await;
+        placer.place(&core).await;
     }
 }
 
@@ -168,96 +151,21 @@ impl Core {
         }
     }
 
-    /// Gives one member its vote, if it has caught up.
+    /// Gives one member its vote, if it is ready for it.
     async fn promote_next(self: &Arc<Self>) {
-        let (status, leaving) = (self.status(), self.leaving());
-        let mut waiting = status.members.iter().filter(|m| !m.voter && !leaving.contains(&m.member.id));
-        let told = self.observed.fresh();
-        // It would not use its vote yet.
-        let is_complete = |id: MasterId| told.get(&id).is_none_or(|told| told.stage != Stage::Incomplete);
-        let can_write = |m: &MemberStatus| !self.observed.unfit(m.member.id).is_some_and(Unfit::is_of_disk);
-        let has_caught_up = |m: &MemberStatus| m.connected && can_write(m) && m.lag.is_some_and(|lag| lag <= CAUGHT_UP);
-        let ready = waiting.find(|m| m.member.role.votes() && has_caught_up(m) && is_complete(m.member.id));
-        let Some(member) = ready else { return };
-        match self.administer(Order::Promote { id: member.member.id }, WAIT).await {
-            Ok(()) => info!(member = member.member.name, "promoted a learner to voter"),
-            Err(error) => debug!(member = member.member.name, %error, "cannot promote a learner yet"),
-        }
-    }
-
-    /// Hands over if somebody else should lead.
-    async fn place(&self, leading_since: Instant, wish: &mut Option<Wish>) {
-        let status = self.status();
-        let Some((leader, others)) = self.facts(&status) else { return };
-        let rules = &self.placement;
-        let Some((heir, reason)) = better(&leader, &others, rules) else {
-            *wish = None;
-            return;
-        };
-        let since = match wish {
-            Some(held) if held.reason == reason => held.since,
-            _ => {
-                *wish = Some(Wish { reason, since: Instant::now() });
-                Instant::now()
+        let leaving = self.leaving();
+        let mut waiting = self.status().members;
+        waiting.retain(|m| !m.voter && m.member.role.votes() && !leaving.contains(&m.member.id));
+        for MemberStatus { member, .. } in waiting {
+            match self.promotion_obstacle(member.id).await {
+                Ok(None) => {}
+                Ok(Some(_)) | Err(_) => continue,
             }
-        };
-        let urgent = reason == Reason::Witness;
-        // A diverged master would refuse clients and hand leadership back.
-        if !urgent && status.diverged && self.observed.fresh().get(&heir).is_some_and(|told| told.diverged) {
-            return;
-        }
-        if !urgent && (since.elapsed() < rules.settle || leading_since.elapsed() < rules.pause) {
-            return;
-        }
-        *wish = None;
-        // Nobody serves reads or renews fencing leases while the votes are synced.
-        if !urgent && (self.disks().is_quorum_slow(self.timings.slow_disk) || !self.may_resign(reason)) {
-            return;
-        }
-        info!(transferee = %heir, %reason, "transferring leadership");
-        match self.resign(vec![heir], reason, WAIT).await {
-            Ok(leads) => info!(transferee = %leads, "transferred leadership"),
-            Err(error) => warn!(transferee = %heir, %error, "leadership transfer failed"),
-        }
-    }
-
-    /// What is known of this master, which leads, and of the other voters.
-    fn facts(&self, status: &Status) -> Option<(Facts, Vec<Facts>)> {
-        let mut told = self.observed.fresh();
-        told.insert(self.id, self.describe());
-        let voters: Vec<MasterId> = status.members.iter().filter(|m| m.voter).map(|m| m.member.id).collect();
-        let enough = if self.own.witness { WITNESS_LAG } else { CAUGHT_UP };
-        let mut leader = None;
-        let mut others = Vec::new();
-        for member in status.members.iter().filter(|m| m.voter) {
-            let id = member.member.id;
-            let described = told.get(&id);
-            let is_voter = |peer: &MasterId| *peer != id && voters.contains(peer);
-            let facts = Facts {
-                id,
-                zone: member.member.zone.clone(),
-                witness: member.member.role == MemberRole::Witness,
-                able: member.connected
-                    && self.verdict_on(id).is_none()
-                    && member.lag.is_some_and(|lag| lag <= enough)
-                    && described.is_some_and(|told| !told.disk_low),
-                reach: described.map_or(0, |told| told.reaches.iter().filter(|peer| voters.contains(peer)).count()),
-                isolated: described.is_some_and(|told| told.node_links.isolated),
-                cpu: self.cpu_time_of(id),
-                sync: described.and_then(|told| told.sync),
-                round_trips: described
-                    .into_iter()
-                    .flat_map(|told| told.round_trips.iter())
-                    .filter(|(peer, _)| is_voter(peer))
-                    .map(|(_, measured): (_, &Measured)| *measured)
-                    .collect(),
-            };
-            if id == self.id {
-                leader = Some(facts);
-            } else {
-                others.push(facts);
+            match self.administer(Order::Promote { id: member.id }, WAIT).await {
+                Ok(()) => info!(member = member.name, "promoted a learner to voter"),
+                Err(error) => debug!(member = member.name, %error, "cannot promote a learner yet"),
             }
+            return;
         }
-        Some((leader?, others))
     }
 }

@@ -49,11 +49,14 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
             "run three or five voters, and keep all of them up",
         );
     }
+    let blocked = survey.blocked_calls();
     for (a, b) in survey.cut_links() {
+        let calls = blocked.iter().filter(|(from, to)| [(a, b), (b, a)].contains(&(&from.name, &to.name)));
+        let calls = calls.map(|(from, to)| format!("from {} to {} at {}", from.name, to.name, to.address));
         add(
             ("MasterLinkDown", Warning, &format!("{a} {b}")),
             format!("the link between {a} and {b} is down"),
-            "run `barque doctor` on both machines",
+            &format!("allow TCP {}; run `barque doctor` on both machines", Vec::from_iter(calls).join(", and ")),
         );
     }
     let has_quorum = reachable >= needed && status.leader.is_some();
