@@ -37,7 +37,7 @@ export BARQUE_CLIENTS ?= $(HOME)/.cache/barque/clients
 FUZZ := $(HOME)/.cache/barque/fuzz
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
-REV := 1d2dea7
+REV := 81ac994
 PREVIOUS := $(HOME)/.cache/barque/previous/$(shell git rev-parse --verify --short=7 '$(REV)^{commit}' 2>/dev/null)
 export BARQUE_PREVIOUS_BIN ?= $(wildcard $(PREVIOUS)/barque)
 CONFORMANCE := $(HOME)/.cache/barque/conformance
