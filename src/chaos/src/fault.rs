@@ -54,6 +54,12 @@ pub enum Fault {
     NoPeers,
     /// Each victim is partitioned for ten seconds and connected for ten, again and again.
     Flap,
+    /// A firewall drops calls to the victims' cluster port. Their own calls, and the responses to those, pass.
+    BlockInboundCalls,
+    /// A firewall drops the victims' calls to any cluster port. Calls to them, and their responses, pass.
+    BlockOutboundCalls,
+    /// Each victim sends at most 10 Mbit/s, to peers and clients together.
+    LowBandwidth,
 }
 
 impl Fault {
@@ -64,7 +70,7 @@ impl Fault {
 
     /// Whether the rest of a cluster must do without its victims. Of the two ends of a link, it keeps one.
     pub fn removes_victims(self) -> bool {
-        !matches!(self, Self::Throttle(_) | Self::CpuLoad)
+        !matches!(self, Self::Throttle(_) | Self::CpuLoad | Self::LowBandwidth)
     }
 
     /// What a person does to a machine to inject it, and to heal it.
@@ -90,6 +96,12 @@ impl Fault {
             Self::OneWay => ("drop all packets from the first to the second of", "stop dropping packets between"),
             Self::NoPeers => ("block the cluster port, inbound and outbound, on", "unblock the cluster port on"),
             Self::Flap => ("disconnect and reconnect, again and again,", "reconnect"),
+            Self::BlockInboundCalls => ("drop inbound packets to the cluster port on", "unblock the cluster port on"),
+            Self::BlockOutboundCalls => ("drop outbound packets to the cluster port on", "unblock the cluster port on"),
+            Self::LowBandwidth => (
+                "limit the uplink (tc qdisc add dev DEVICE root tbf rate 10mbit burst 64k latency 20ms) of",
+                "remove the limit (tc qdisc del dev DEVICE root) of",
+            ),
         }
     }
 }

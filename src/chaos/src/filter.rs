@@ -40,6 +40,13 @@ fn body(fault: Fault, victims: &[Ipv4Addr]) -> Result<String, FaultError> {
             let rules = ["sport", "dport"].map(|port| both_ways(victim, &format!("tcp {port} {CLUSTER_PORT} drop")));
             chain("prerouting", rules.concat())
         }
+        // Responses go to the caller's own port, so they pass.
+        (Fault::BlockInboundCalls, [victim]) => {
+            chain("prerouting", format!("ip daddr {victim} tcp dport {CLUSTER_PORT} drop;"))
+        }
+        (Fault::BlockOutboundCalls, [victim]) => {
+            chain("prerouting", format!("ip saddr {victim} tcp dport {CLUSTER_PORT} drop;"))
+        }
         // The kernel keeps the time: the first packet after a period begins the next one.
         (Fault::Flap, [victim]) => format!(
             "set period {{ type ether_type; flags dynamic; timeout {}s; }}

@@ -55,9 +55,17 @@ pub fn inject(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result
             injected.throttle = Some(Throttle::start(set_paused));
         }
         Fault::Partition => machines.partition(victims)?,
-        Fault::DropInbound | Fault::DropOutbound | Fault::CutLink | Fault::OneWay | Fault::NoPeers | Fault::Flap => {
+        Fault::DropInbound
+        | Fault::DropOutbound
+        | Fault::CutLink
+        | Fault::OneWay
+        | Fault::NoPeers
+        | Fault::Flap
+        | Fault::BlockInboundCalls
+        | Fault::BlockOutboundCalls => {
             machines.set_network_fault(fault, victims, true)?;
         }
+        Fault::LowBandwidth => victims.iter().try_for_each(|victim| machines.limit_bandwidth(victim, true))?,
         Fault::HungDisk(_) | Fault::FullDisk(_) | Fault::ReadOnlyDisk(_) => {
             for victim in victims {
                 machines.set_disk_fault(fault, victim, true)?;
@@ -107,9 +115,15 @@ pub fn heal(machines: &dyn Machines, fault: Fault, victims: &[&str]) -> Result<(
             Ok(())
         }
         Fault::Partition => machines.reconnect(victims),
-        Fault::DropInbound | Fault::DropOutbound | Fault::CutLink | Fault::OneWay | Fault::NoPeers | Fault::Flap => {
-            machines.set_network_fault(fault, victims, false)
-        }
+        Fault::DropInbound
+        | Fault::DropOutbound
+        | Fault::CutLink
+        | Fault::OneWay
+        | Fault::NoPeers
+        | Fault::Flap
+        | Fault::BlockInboundCalls
+        | Fault::BlockOutboundCalls => machines.set_network_fault(fault, victims, false),
+        Fault::LowBandwidth => victims.iter().try_for_each(|victim| machines.limit_bandwidth(victim, false)),
         Fault::HungDisk(_) | Fault::FullDisk(_) | Fault::ReadOnlyDisk(_) => {
             victims.iter().try_for_each(|victim| machines.set_disk_fault(fault, victim, false))
         }
@@ -139,7 +153,7 @@ fn signal(pids: &[u32], signal: Signal) -> Result<(), FaultError> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::UdpSocket;
+    use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
     use std::process::Command;
 
     use super::*;
@@ -228,6 +242,44 @@ mod tests {
         }
         assert!(matches!(inject(&bed, Fault::CutLink, &["a"]), Err(FaultError::NeedsTwoVictims(_))));
         assert!(matches!(inject(&bed, Fault::FullDisk(Program::Master), &["a"]), Err(FaultError::NeedsDataDisks)));
+    }
+
+    /// Keeps out a one-way firewall that also drops the responses to calls in the other direction.
+    #[tokio::test]
+    async fn calls_are_blocked_in_one_direction_and_bandwidth_is_limited_until_healed() {
+        if let Err(error) = Bed::check(false) {
+            return barque_prerequisites::missing(&format!("test hosts ({error})"));
+        }
+        let names = ["a", "b"];
+        let hosts = names.map(|name| HostSpec { name: name.to_owned(), zone: String::new(), docker: false }).into();
+        let bed = Bed::start(BedOptions { hosts, ..BedOptions::default() }).unwrap();
+        let address = |name: &str| SocketAddr::from((bed.ipv4(name).unwrap(), 6444));
+        let _listeners = names.map(|name| {
+            let own = address(name);
+            bed.host(name).unwrap().network().run(move || TcpListener::bind(own)).unwrap().unwrap()
+        });
+        let connects = |from: &str, to: &str| {
+            let peer = address(to);
+            let connect = move || TcpStream::connect_timeout(&peer, Duration::from_millis(200)).is_ok();
+            bed.host(from).unwrap().network().run(connect).unwrap()
+        };
+        for (fault, caller, callee) in [(Fault::BlockInboundCalls, "b", "a"), (Fault::BlockOutboundCalls, "a", "b")] {
+            let injected = inject(&bed, fault, &["a"]).unwrap();
+            until("the other direction works", || connects(callee, caller)).await;
+            assert!(!connects(caller, callee), "{fault:?}");
+            injected.heal(&bed).unwrap();
+            until("it is healed", || connects(caller, callee)).await;
+        }
+
+        let is_limited = |name: &str| {
+            let mut tc = bed.host(name).unwrap().command("tc");
+            crate::hosts::output(tc.args(["qdisc", "show", "dev", "eth0"]), "").unwrap().contains("rate 10Mbit")
+        };
+        let injected = inject(&bed, Fault::LowBandwidth, &["a"]).unwrap();
+        assert!(is_limited("a") && !is_limited("b"));
+        injected.heal(&bed).unwrap();
+        assert!(!is_limited("a"));
+        heal(&bed, Fault::LowBandwidth, &["a"]).unwrap();
     }
 
     #[tokio::test]

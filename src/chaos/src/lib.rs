@@ -3,6 +3,7 @@
 //! [`hosts`] and [`network`] give one machine several, a [`Fault`] is what goes wrong on them, and an
 //! [`observer`] records what clients notice. Like a client, this crate knows Barque only from outside.
 
+mod bandwidth;
 mod fault;
 mod filter;
 pub mod hosts;

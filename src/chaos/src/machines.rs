@@ -1,10 +1,10 @@
 //! What faults need of the machines that they hit.
 
 use crate::fault::{Fault, FaultError, Program};
-use crate::filter;
 use crate::hosts::disks::{self, DataDisk};
-use crate::hosts::{Bed, Host};
+use crate::hosts::{Bed, Host, output};
 use crate::network::Network;
+use crate::{bandwidth, filter};
 
 /// Machines by name. Test hosts need only [`Machines::bed`]; others override what they can do. All calls block.
 pub trait Machines {
@@ -47,12 +47,22 @@ pub trait Machines {
     }
 
     /// Begins or ends a fault that drops some IPv4 packets, by the victims' addresses: [`Fault::DropInbound`],
-    /// [`Fault::DropOutbound`], [`Fault::CutLink`], [`Fault::OneWay`], [`Fault::NoPeers`] or [`Fault::Flap`].
+    /// [`Fault::DropOutbound`], [`Fault::CutLink`], [`Fault::OneWay`], [`Fault::NoPeers`], [`Fault::Flap`],
+    /// [`Fault::BlockInboundCalls`] or [`Fault::BlockOutboundCalls`].
     /// Machines on a [`Network`] can pass the call on to it.
     fn set_network_fault(&self, fault: Fault, victims: &[&str], on: bool) -> Result<(), FaultError> {
         let bed = self.bed()?;
         let addresses = victims.iter().map(|victim| bed.ipv4(victim)).collect::<Result<Vec<_>, _>>()?;
         Ok(bed.filter(&filter::commands(fault, &addresses, on)?)?)
+    }
+
+    /// Begins or ends [`Fault::LowBandwidth`].
+    fn limit_bandwidth(&self, machine: &str, on: bool) -> Result<(), FaultError> {
+        let host = self.bed()?.host(machine)?;
+        for arguments in bandwidth::commands(on) {
+            output(host.command("tc").args(arguments), "")?;
+        }
+        Ok(())
     }
 
     /// Begins or ends [`Fault::HungDisk`], [`Fault::FullDisk`] or [`Fault::ReadOnlyDisk`].
@@ -81,6 +91,13 @@ impl Machines for Network {
     fn set_network_fault(&self, fault: Fault, victims: &[&str], on: bool) -> Result<(), FaultError> {
         let addresses: Vec<_> = victims.iter().map(|victim| self.address(victim)).collect();
         self.filter(&filter::commands(fault, &addresses, on)?).map_err(|error| FaultError::Machines(error.into()))
+    }
+
+    fn limit_bandwidth(&self, machine: &str, on: bool) -> Result<(), FaultError> {
+        for arguments in bandwidth::commands(on) {
+            self.tc(machine, &arguments).map_err(|error| FaultError::Machines(error.into()))?;
+        }
+        Ok(())
     }
 }
 

@@ -51,7 +51,7 @@ pub use self::distance::Distance;
 pub use self::error::BedError;
 pub use self::host::{Host, NetworkNamespace};
 use self::process::Holder;
-pub(crate) use self::process::wait_until;
+pub(crate) use self::process::{output, wait_until};
 use self::switch::Switch;
 pub use self::systemd::SYSTEMD;
 use self::watchdog::Watchdog;

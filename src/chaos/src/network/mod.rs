@@ -254,6 +254,14 @@ impl Network {
         run("ip", &["netns", "exec", &self.space(at), "nft", &rules]).map(drop)
     }
 
+    /// Runs `tc` in a member's namespace.
+    pub(crate) fn tc(&self, member: &str, arguments: &[&str]) -> Result<(), NetworkError> {
+        let space = self.space(member);
+        let mut line = vec!["-n", space.as_str()];
+        line.extend_from_slice(arguments);
+        run("tc", &line).map(drop)
+    }
+
     /// Applies nftables commands at the bridge.
     pub(crate) fn filter(&self, rules: &str) -> Result<(), NetworkError> {
         run("ip", &["netns", "exec", &self.space("hub"), "nft", rules]).map(drop)
