@@ -118,6 +118,14 @@ pub enum Scenario {
     LongRoundTrips,
     /// The storage quota is filled, the leader killed, and the space freed.
     StorageQuota,
+    /// A firewall drops calls to a master's cluster port; the others must serve.
+    BlockInbound,
+    /// A firewall drops a master's calls to the cluster port; the others must serve.
+    BlockOutbound,
+    /// Each master sends at most 10 Mbit/s; large writes must succeed without an election.
+    LowBandwidth,
+    /// A second master joins while the first one's cluster port is closed, and is switched off.
+    BlockedJoin,
 }
 
 /// How a master forgets in [`Scenario::Amnesia`].
@@ -150,6 +158,7 @@ impl Scenario {
     /// Whether availability is judged during it, so that no other fault may overlap.
     pub fn runs_alone(self) -> bool {
         matches!(self, Self::SustainedSlowDisks | Self::LongRoundTrips | Self::StorageQuota)
+            || matches!(self, Self::BlockInbound | Self::BlockOutbound | Self::LowBandwidth | Self::BlockedJoin)
     }
 
     /// Whether it is injected once, between two parts of a run, instead of by the nemesis.

@@ -128,6 +128,9 @@ impl Nemesis {
             Scenario::LostMinority => self.wipe_minority(cluster).await,
             Scenario::SustainedSlowDisks | Scenario::LongRoundTrips => self.degrade(cluster, fault).await.map(Some),
             Scenario::StorageQuota => self.exhaust_quota(cluster).await.map(Some),
+            Scenario::BlockInbound | Scenario::BlockOutbound => self.block_calls(cluster, fault).await,
+            Scenario::LowBandwidth => self.limit_bandwidth(cluster).await.map(Some),
+            Scenario::BlockedJoin => self.block_join(cluster).await,
             Scenario::HandOver if cluster.is_mixed() => Ok(self.transfer_across_versions(cluster).await),
             Scenario::Upgrade if cluster.is_mixed() => Ok(self.switch_version(cluster)),
             Scenario::Rolling

@@ -26,7 +26,7 @@ const ONSET: Duration = Duration::from_secs(5);
 /// The length of each judged phase.
 const PHASE: Duration = Duration::from_secs(10);
 /// Longest time without a successful write, or read, on any master.
-const MAX_GAP: Duration = Duration::from_secs(5);
+pub(super) const MAX_GAP: Duration = Duration::from_secs(5);
 /// Longest time from the leader's death to a new leader.
 const MAX_ELECTION: Duration = Duration::from_secs(5);
 /// The election, and the fsyncs of the new term's first entry and of the write.
@@ -68,10 +68,11 @@ async fn probe(run: &Run, client: &Client, of: Of) -> Duration {
     Duration::from_nanos(gaps::longest(&successes, of, from, to))
 }
 
-/// The longest gap on any running master, and whose it is.
-async fn longest_gap(run: &Run, cluster: &Cluster) -> (Duration, String) {
+/// The longest gap on any running master but the `excused` one, and whose it is.
+pub(super) async fn longest_gap(run: &Run, cluster: &Cluster, excused: Option<&str>) -> (Duration, String) {
     let mut probes = Vec::new();
-    for (name, client) in cluster.servers().into_iter().zip(run.clients()).filter(|(name, _)| cluster.runs(name)) {
+    let must_serve = |name: &str| cluster.runs(name) && excused != Some(name);
+    for (name, client) in cluster.servers().into_iter().zip(run.clients()).filter(|(name, _)| must_serve(name)) {
         for (of, what) in [(Of::Writes, "write"), (Of::Reads, "read")] {
             let (client, what) = (client.clone(), format!("{name} served no {what}"));
             probes.push(async move { (probe(run, &client, of).await, what) });
@@ -91,19 +92,17 @@ impl Nemesis {
         tokio::time::sleep(ONSET).await;
 
         let first = cluster.term();
-        let steady = longest_gap(&self.run, cluster).await;
+        let steady = longest_gap(&self.run, cluster, None).await;
         self.judge_gap(&setting, &steady, MAX_GAP);
         let term = cluster.term();
-        if term != first {
-            self.found.push(violation("needless-election", format!("{setting}: the term went from {first} to {term}")));
-        }
+        self.judge_term(&setting, first, term);
         let mut detail = format!("{setting}: longest gap {:.1?}", steady.0);
 
         if let Some(leader) = cluster.leader().filter(|_| cluster.minority() > 0) {
             cluster.kill(&[leader])?;
             let survivors = &*cluster;
             let election = until(MAX_ELECTION, || async { (survivors.term() > term).then_some(()).ok_or(()) });
-            let (elected, gap) = tokio::join!(election, longest_gap(&self.run, survivors));
+            let (elected, gap) = tokio::join!(election, longest_gap(&self.run, survivors, None));
             if elected.is_err() {
                 self.found.push(violation("no-leader", format!("{setting}: no new leader within {MAX_ELECTION:?}")));
             }
@@ -114,7 +113,13 @@ impl Nemesis {
         Ok(Begun { victims: cluster.masters(), detail, ..Begun::default() })
     }
 
-    fn judge_gap(&mut self, setting: &str, (gap, what): &(Duration, String), limit: Duration) {
+    pub(super) fn judge_term(&mut self, setting: &str, first: u64, term: u64) {
+        if term != first {
+            self.found.push(violation("needless-election", format!("{setting}: the term went from {first} to {term}")));
+        }
+    }
+
+    pub(super) fn judge_gap(&mut self, setting: &str, (gap, what): &(Duration, String), limit: Duration) {
         self.longest_gap = self.longest_gap.max(Some(*gap));
         if *gap > limit {
             self.found.push(violation("not-available", format!("{setting}: {what} for {gap:.1?}, limit {limit:?}")));

@@ -2,6 +2,7 @@
 
 mod begin;
 mod degraded;
+mod links;
 mod mixed;
 mod operators;
 mod pace;
@@ -429,6 +430,10 @@ impl Nemesis {
             | Scenario::Bridge
             | Scenario::IsolateAgents
             | Scenario::Lossy
+            | Scenario::BlockInbound
+            | Scenario::BlockOutbound
+            | Scenario::LowBandwidth
+            | Scenario::BlockedJoin
             | Scenario::SlowLink => {}
         }
         self.written = self.run.written();

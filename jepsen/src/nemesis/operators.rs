@@ -15,7 +15,7 @@ use crate::scenario::Scenario;
 use crate::workload::{Answer, until};
 
 /// Where masters are added and removed.
-const MEMBERS: &str = "/barque/v1/cluster/members";
+pub(super) const MEMBERS: &str = "/barque/v1/cluster/members";
 /// For an order to the cluster.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two attempts.
