@@ -8,11 +8,14 @@ use super::DevError;
 use super::layout::Layout;
 
 /// None of them ends when its [`barque_chaos::Injected`] is dropped.
-const FAULTS: [Fault; 6] = [
+const FAULTS: [Fault; 9] = [
     Fault::NoPeers,
     Fault::CutLink,
     Fault::OneWay,
     Fault::Flap,
+    Fault::BlockInboundCalls,
+    Fault::BlockOutboundCalls,
+    Fault::LowBandwidth,
     Fault::Terminate(Program::Docker),
     Fault::Hang(Program::Docker),
 ];

@@ -28,6 +28,16 @@ pub enum Partial {
     StopDocker,
     /// Pause Docker on the leader's machine.
     PauseDocker,
+    /// Drop calls to the leader's cluster port; its own calls pass.
+    BlockInboundLeader,
+    /// Drop calls to a follower's cluster port; its own calls pass.
+    BlockInboundFollower,
+    /// Drop the leader's calls to the cluster port; calls to it pass.
+    BlockOutboundLeader,
+    /// Drop a follower's calls to the cluster port; calls to it pass.
+    BlockOutboundFollower,
+    /// Limit each master's uplink to 10 Mbit/s, and write large objects.
+    LowBandwidth,
 }
 
 /// A value of `--faults`.

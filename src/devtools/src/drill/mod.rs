@@ -10,8 +10,10 @@ mod docker;
 mod endpoint;
 mod faults;
 mod impact;
+mod links;
 mod nodes;
 mod page;
+mod pods;
 mod recording;
 mod report;
 mod round;
@@ -21,7 +23,7 @@ mod traffic;
 mod victims;
 mod workload;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,10 +39,11 @@ use clap::{Args, ValueEnum};
 use endpoint::MasterEndpoint;
 use faults::Injector;
 use nodes::Node;
+use pods::Snapshot;
 use report::{Appends, Report};
 use reqwest::Method;
 use round::{Runner, unless_interrupted};
-use serde_json::{Value, json};
+use serde_json::json;
 use stateful::Stateful;
 use steady::Steady;
 use tokio::task::JoinSet;
@@ -313,21 +316,31 @@ async fn rounds(
         }
         steady = Some(unless_interrupted(Steady::observe(entry, &load, application.as_ref(), seconds)).await?);
     }
-    let mut pods_before = pods(entry, namespace).await?;
-    let runner = Runner { args, entry, injector, load: &load, nodes: &nodes, application, stateful: stateful.as_ref() };
-    let (mut rounds, mut disturbed_pods) = (Vec::new(), Vec::new());
+    let mut pods_before = checked_pods(entry, namespace).await?;
+    let runner = Runner {
+        args,
+        entry,
+        injector,
+        namespace,
+        load: &load,
+        nodes: &nodes,
+        application,
+        stateful: stateful.as_ref(),
+    };
+    let (mut rounds, mut disturbed_pods, mut violations) = (Vec::new(), Vec::new(), Vec::new());
     for (fault, number) in faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
-        let (round, hit) = runner.run(fault, number).await?;
+        let (round, hit, found) = runner.run(fault, number).await?;
+        violations.extend(found.iter().map(|violation| format!("{} {number}: {violation}", report::name(fault))));
         if !args.json {
             outln!("{}", round.line());
         }
         if fault.means().costs_pods() {
             // Pods go down with their machine or its Docker. Their replacements are checked from now on.
-            let mut now = pods(entry, namespace).await?;
+            let mut now = checked_pods(entry, namespace).await?;
             for pods in [&mut pods_before, &mut now] {
-                pods.retain(|_, (node, _)| hit.iter().all(|hit| hit.name != *node));
+                pods.retain(|_, node| hit.iter().all(|hit| hit.name != node));
             }
-            disturbed_pods.extend(disturbed(&pods_before, &now));
+            disturbed_pods.extend(pods_before.disturbed(&now));
             pods_before = now;
         }
         if round.impact.writer_disturbed {
@@ -344,7 +357,6 @@ async fn rounds(
     let last = load.last_write().await;
     let last = last.map_err(|problem| DrillError::Unfit(format!("the last object was not written: {problem:?}")))?;
     load.finish(last);
-    let mut violations = Vec::new();
     let mut seen = Vec::new();
     for watcher in watchers {
         match watcher.await? {
@@ -381,7 +393,7 @@ async fn rounds(
         }
     }
     violations.extend(found.iter().map(|violation| format!("{}: {}", violation.kind, violation.detail)));
-    disturbed_pods.extend(disturbed(&pods_before, &pods(entry, namespace).await?));
+    disturbed_pods.extend(pods_before.disturbed(&checked_pods(entry, namespace).await?));
     let report = Report::new(rounds, &operations, violations, disturbed_pods).without(notes).with_appends(appends);
     Ok(report.with_steady(steady).with_request_timeout(args.request_timeout()))
 }
@@ -409,54 +421,13 @@ async fn start_application(
     Ok(None)
 }
 
-/// What a Pod must keep: its node, and the containers that ran.
-type Running = BTreeMap<String, (String, BTreeSet<String>)>;
-
 /// All but the web application's, which the drill itself moves between rounds, and the stateful
 /// writer, which each round checks.
-async fn pods(entry: &Remote, namespace: &str) -> Result<Running, RemoteError> {
-    let mut pods = running(&entry.json(Method::GET, "/api/v1/pods", None).await?);
+async fn checked_pods(entry: &Remote, namespace: &str) -> Result<Snapshot, RemoteError> {
+    let mut pods = Snapshot::read(entry).await?;
     let own = [application::NAME, stateful::NAME].map(|name| format!("{namespace}/{name}-"));
-    pods.retain(|name, _| !own.iter().any(|prefix| name.starts_with(prefix)));
+    pods.retain(|name, _| !own.iter().any(|prefix| name.starts_with(prefix.as_str())));
     Ok(pods)
-}
-
-/// Of a list, the Pods that are to stay.
-fn running(list: &Value) -> Running {
-    let mut running = Running::new();
-    for pod in list["items"].as_array().into_iter().flatten() {
-        if !pod["metadata"]["deletionTimestamp"].is_null() {
-            continue;
-        }
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-        let containers = containers.filter(|status| !status["state"]["running"].is_null());
-        let key = format!(
-            "{}/{} {}",
-            text(&pod["metadata"]["namespace"]),
-            text(&pod["metadata"]["name"]),
-            text(&pod["metadata"]["uid"])
-        );
-        running.insert(
-            key,
-            (text(&pod["spec"]["nodeName"]), containers.map(|status| text(&status["containerID"])).collect()),
-        );
-    }
-    running
-}
-
-/// Pods that moved, that are gone, or whose containers are others now. One that
-/// was evicted comes back under another uid, so that it is gone as well.
-fn disturbed(before: &Running, after: &Running) -> Vec<String> {
-    let changed = |(name, (node, containers)): (&String, &(String, BTreeSet<String>))| {
-        let lost = match after.get(name) {
-            Some((node_now, now)) => !containers.is_subset(now) || (!node.is_empty() && node != node_now),
-            // Nothing was lost with one that did not run yet, or had done its work.
-            None => !containers.is_empty(),
-        };
-        lost.then(|| name.clone())
-    };
-    before.iter().filter_map(changed).collect()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::application::Application;
 use super::choice::Choice;
 use super::faults::Injector;
 use super::impact::Impact;
+use super::links::{self, Probes};
 use super::nodes::{self, Node};
 use super::recording::Recording;
 use super::report::Round;
@@ -36,6 +37,7 @@ pub struct Runner<'a> {
     pub args: &'a DrillArgs,
     pub entry: &'a Remote,
     pub injector: &'a Injector,
+    pub namespace: &'a str,
     pub load: &'a Arc<Load>,
     pub nodes: &'a [Node],
     pub application: Option<Arc<Application>>,
@@ -43,8 +45,9 @@ pub struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Runs a round, and waits until all masters are back. Also returns the nodes at the victims' place.
-    pub async fn run(&self, fault: Choice, number: u16) -> Result<(Round, Vec<Node>), DrillError> {
+    /// Runs a round, and waits until all masters are back. Also returns the nodes at the victims' place,
+    /// and the violations that the round itself found.
+    pub async fn run(&self, fault: Choice, number: u16) -> Result<(Round, Vec<Node>, Vec<String>), DrillError> {
         let (load, means) = (self.load, fault.means());
         let cluster = unless_interrupted(self.prepare(fault)).await?;
         let victims = cluster.victims(fault)?;
@@ -56,6 +59,8 @@ impl Runner<'_> {
         let writer = self.stateful.and_then(Stateful::writer);
         let hits_writer = (takes_machine(means) || fault.target() == Target::Zone)
             && writer.as_ref().is_some_and(|writer| nodes.iter().any(|node| node.name == writer.node));
+
+        let probes = Probes::new(&self.args.remote, self.namespace, means, &cluster.members, &victims)?;
 
         load.mark();
         let at = load.now();
@@ -69,7 +74,8 @@ impl Runner<'_> {
             let lasts = Duration::from_millis(self.args.lasts);
             let lasts =
                 if means == Means::FLAP || means.hits_docker() { lasts.max(SHORTEST_NODE_FAULT) } else { lasts };
-            let observed = observe(fault, load, at, load.at(hit).max(at), cluster.term, lasts).await;
+            let observing = observe(fault, load, at, load.at(hit).max(at), cluster.term, lasts);
+            let observed = tokio::join!(observing, probes.run());
             let deadline = Instant::now() + Duration::from_secs(self.args.replacement_timeout);
             if let Some(recording) = recording.as_ref().filter(|_| means == Means::POWER_OFF) {
                 // Otherwise the replicas come back with their machine, which the report shows.
@@ -88,14 +94,15 @@ impl Runner<'_> {
         // Whatever happened, nobody is left dead, paused or cut off.
         let must_end = began || means.lasts() || matches!(seen, Err(DrillError::Interrupted));
         let ended = if must_end { self.injector.end(fault, &victims).await } else { Ok(()) };
-        let Observed { hit, write, detected } = seen?;
+        let (Observed { hit, write, detected }, mut violations) = seen?;
         ended?;
         if let Some(recording) = &recording {
             recording.set_lost(&[]);
         }
         let watch_gap = load.delivery_after(hit).await;
         if let Choice::Partial(_) = fault {
-            unless_interrupted(Cluster::tolerating(self.entry, cluster.tolerates, ROUND_DEADLINE)).await?;
+            let after = unless_interrupted(Cluster::tolerating(self.entry, cluster.tolerates, ROUND_DEADLINE)).await?;
+            violations.extend(links::needless_election(means, cluster.term, after.term));
         }
         let unrecovered = unless_interrupted(self.recover(means)).await?;
         let operations = load.operations_since(at);
@@ -118,7 +125,7 @@ impl Runner<'_> {
             round.impact.append_gap = Some(stateful.longest_gap_since(at));
             round.impact.writer_disturbed = !hits_writer && stateful.writer() != writer;
         }
-        Ok((round, nodes))
+        Ok((round, nodes, violations))
     }
 
     async fn prepare(&self, fault: Choice) -> Result<Cluster, DrillError> {
@@ -183,7 +190,7 @@ fn takes_machine(means: Means) -> bool {
         Means::PARTITION
             | Means::POWER_OFF
             | Means::FLAP
-            | Means::Inject(barque_chaos::Fault::NoPeers)
+            | Means::Inject(barque_chaos::Fault::NoPeers | barque_chaos::Fault::BlockOutboundCalls)
             | Means::Command
     )
 }
@@ -221,7 +228,9 @@ async fn observe(fault: Choice, load: &Arc<Load>, at: u64, hit: u64, term: u64, 
         }
         Some(load.now() - hit)
     };
-    let (write, detected) = tokio::join!(timeout(ROUND_DEADLINE, writing), timeout(ROUND_DEADLINE, electing));
+    // By then the round has failed, and a longer outage would take Pods out of their Services.
+    let limit = if fault.means().blocks_calls() { links::SERVING_TIMEOUT } else { ROUND_DEADLINE };
+    let (write, detected) = tokio::join!(timeout(limit, writing), timeout(limit, electing));
     let (write, detected) = (write.ok(), detected.ok().flatten());
     if fault.means().lasts() {
         tokio::time::sleep(lasts).await;

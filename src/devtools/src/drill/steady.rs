@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep_until};
 use super::application::Application;
 use super::impact::{Impact, Route};
 use super::nodes;
+use super::pods::Snapshot;
 use super::recording::Recording;
 use super::victims::Cluster;
-use super::{DrillError, ROUND_DEADLINE, Running, disturbed, running};
+use super::{DrillError, ROUND_DEADLINE};
 
 const NODES: &str = "/api/v1/nodes";
 /// Between two looks at the Nodes.
@@ -120,14 +121,14 @@ impl Steady {
 struct State {
     term: u64,
     ready_nodes: BTreeSet<String>,
-    pods: Running,
+    pods: Snapshot,
 }
 
 impl State {
     async fn read(entry: &Remote) -> Result<Self, DrillError> {
         let term = Cluster::settled(entry, ROUND_DEADLINE).await?.term;
         let ready_nodes = ready_names(&entry.json(Method::GET, NODES, None).await?);
-        Ok(Self { term, ready_nodes, pods: running(&entry.json(Method::GET, "/api/v1/pods", None).await?) })
+        Ok(Self { term, ready_nodes, pods: Snapshot::read(entry).await? })
     }
 
     /// `always_ready` are the nodes that were ready at each look in between.
@@ -136,7 +137,7 @@ impl State {
         Steady {
             elections: after.term.saturating_sub(self.term),
             nodes_not_ready: self.ready_nodes.difference(&stayed).cloned().collect(),
-            pods_disturbed: disturbed(&self.pods, &after.pods),
+            pods_disturbed: self.pods.disturbed(&after.pods),
             ..Steady::default()
         }
     }
@@ -148,11 +149,17 @@ fn ready_names(list: &Value) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// One Pod with that container.
     fn state(term: u64, ready_nodes: &[&str], container: &str) -> State {
-        let pods = Running::from([("web".to_owned(), ("n1".to_owned(), BTreeSet::from([container.to_owned()])))]);
+        let mut pods = Snapshot::default();
+        pods.add_pods(&[json!({
+            "metadata": {"namespace": "shop", "name": "web", "uid": "u1"},
+            "status": {"containerStatuses": [{"containerID": container, "state": {"running": {}}}]},
+        })]);
         State { term, ready_nodes: ready_nodes.iter().map(|name| (*name).to_owned()).collect(), pods }
     }
 
@@ -165,7 +172,7 @@ mod tests {
             (&all, state(5, &["n1"], "c1"), "2 elections; nodes not ready: none; Pods disturbed: none"),
             (&all, state(3, &[], "c1"), "0 elections; nodes not ready: n1; Pods disturbed: none"),
             (&none, state(3, &["n1"], "c1"), "0 elections; nodes not ready: n1; Pods disturbed: none"),
-            (&all, state(3, &["n1"], "c2"), "0 elections; nodes not ready: none; Pods disturbed: web"),
+            (&all, state(3, &["n1"], "c2"), "0 elections; nodes not ready: none; Pods disturbed: shop/web u1"),
         ] {
             let steady = before.changes(always_ready, &after);
             assert!(steady.verdict().is_err() && steady.line().contains(expected), "{}", steady.line());

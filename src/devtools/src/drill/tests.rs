@@ -1,5 +1,5 @@
 use clap::FromArgMatches as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::choice::Partial;
 use super::impact::{Impact, Route, Sample};
@@ -50,6 +50,23 @@ fn a_link_has_two_ends_and_costs_one_voter() {
     }
 }
 
+#[test]
+fn a_firewall_costs_one_voter_and_low_bandwidth_none() {
+    let hit = |zones: &[&str], fault| cluster(zones).victims(Choice::Partial(fault));
+    for (fault, role) in [
+        (Partial::BlockInboundLeader, "leader"),
+        (Partial::BlockInboundFollower, "follower"),
+        (Partial::BlockOutboundLeader, "leader"),
+        (Partial::BlockOutboundFollower, "follower"),
+    ] {
+        let found = hit(&["a", "b", "c"], fault).unwrap();
+        assert_eq!(found.iter().map(|victim| victim.role.as_str()).collect::<Vec<_>>(), [role]);
+        assert_eq!(Choice::Partial(fault).replaces_leader(), role == "leader");
+        assert!(hit(&["a", "b"], fault).unwrap_err().to_string().contains("no quorum"));
+    }
+    assert_eq!(hit(&["a", "b", "c"], Partial::LowBandwidth).unwrap().len(), 3);
+}
+
 #[tokio::test]
 async fn partial_faults_are_chosen_like_others_and_refused_where_they_cannot_work() {
     let parse = |line: &str| {
@@ -77,46 +94,6 @@ fn a_cluster_that_is_not_whole_gets_no_drill() {
     assert_eq!(five.unfit().unwrap(), "m2 cannot be reached");
     five.leader = None;
     assert_eq!(five.unfit().unwrap(), "there is no leader");
-}
-
-#[test]
-fn pods_that_moved_or_restarted_are_named() {
-    let pod = |node: &str, containers: &[&str]| {
-        (node.to_owned(), containers.iter().map(|id| (*id).to_owned()).collect::<BTreeSet<_>>())
-    };
-    let before = Running::from([
-        ("a".to_owned(), pod("n1", &["x"])),
-        ("b".to_owned(), pod("n1", &["y"])),
-        ("c".to_owned(), pod("n1", &["z"])),
-        ("d".to_owned(), pod("", &[])),
-    ]);
-    let after = Running::from([
-        ("a".to_owned(), pod("n1", &["x", "new"])),
-        ("b".to_owned(), pod("n1", &["w"])),
-        ("c".to_owned(), pod("n2", &["z"])),
-        ("d".to_owned(), pod("n2", &["v"])),
-        ("e".to_owned(), pod("n2", &["u"])),
-    ]);
-    assert_eq!(disturbed(&before, &after), ["b", "c"]);
-    assert_eq!(disturbed(&before, &Running::new()), ["a", "b", "c"], "gone, but for the one that did not run");
-}
-
-/// Keeps out: Pods that are evicted and made anew, unseen by the report.
-#[test]
-fn pods_that_are_replaced_or_leaving_are_named() {
-    let pod = |uid: &str, leaving: Option<&str>| {
-        json!({
-            "metadata": {"namespace": "default", "name": "db-0", "uid": uid, "deletionTimestamp": leaving},
-            "spec": {"nodeName": "n1"},
-            "status": {"containerStatuses": [{"containerID": format!("of-{uid}"), "state": {"running": {}}}]},
-        })
-    };
-    let seen = |pod: Value| running(&json!({"items": [pod]}));
-    let (before, leaving) = (seen(pod("u1", None)), seen(pod("u1", Some("2026-01-01T00:00:00Z"))));
-    assert_eq!(disturbed(&before, &before), [""; 0]);
-    assert_eq!(disturbed(&before, &seen(pod("u2", None))), ["default/db-0 u1"]);
-    assert_eq!(disturbed(&before, &leaving), ["default/db-0 u1"]);
-    assert_eq!(disturbed(&leaving, &Running::new()), [""; 0], "it was on its way out before");
 }
 
 #[test]

@@ -5,7 +5,10 @@ use std::time::Duration;
 use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::GetStatus;
-use barque_chaos::Fault::{CutLink, Flap, Hang, Kill, NoPeers, OneWay, Partition, PowerOff, Terminate, Throttle};
+use barque_chaos::Fault::{
+    BlockInboundCalls, BlockOutboundCalls, CutLink, Flap, Hang, Kill, LowBandwidth, NoPeers, OneWay, Partition,
+    PowerOff, Terminate, Throttle,
+};
 use barque_chaos::Program::{Barque, Docker};
 use barque_raft::majority;
 use rand::seq::SliceRandom as _;
@@ -136,6 +139,7 @@ impl Cluster {
             Target::Follower => vec![follower("follower")?],
             Target::Zone => self.members.iter().filter(|member| member.zone == leader.zone).cloned().collect(),
             Target::Leader => vec![leader.clone()],
+            Target::All => self.members.clone(),
         };
         let voters = self.members.iter().filter(|member| member.voter).count();
         let lost = victims.iter().filter(|member| member.voter).count();
@@ -175,12 +179,15 @@ pub enum Target {
     Follower,
     /// All members in the leader's zone, and its nodes.
     Zone,
+    /// All members.
+    All,
 }
 
 impl Means {
     pub(super) const PARTITION: Self = Self::Inject(Partition);
     pub(super) const POWER_OFF: Self = Self::Inject(PowerOff);
     pub(super) const FLAP: Self = Self::Inject(Flap);
+    pub(super) const LOW_BANDWIDTH: Self = Self::Inject(LowBandwidth);
 
     /// Whether it goes on until it is ended.
     pub fn lasts(self) -> bool {
@@ -193,7 +200,12 @@ impl Means {
 
     /// Whether it hits the network of the victims' machines, and so all masters there.
     pub(super) fn drops_packets(self) -> bool {
-        matches!(self, Self::Inject(Partition | PowerOff | NoPeers | CutLink | OneWay | Flap))
+        matches!(self, Self::Inject(Partition | PowerOff | NoPeers | CutLink | OneWay | Flap)) || self.blocks_calls()
+    }
+
+    /// Whether it is a firewall that works in one direction.
+    pub(super) fn blocks_calls(self) -> bool {
+        matches!(self, Self::Inject(BlockInboundCalls | BlockOutboundCalls))
     }
 
     /// Whether the Pods on the victims' machines may be restarted or replaced.
@@ -219,6 +231,9 @@ impl Choice {
                 Partial::FlapFollower => Flap,
                 Partial::StopDocker => Terminate(Docker),
                 Partial::PauseDocker => Hang(Docker),
+                Partial::BlockInboundLeader | Partial::BlockInboundFollower => BlockInboundCalls,
+                Partial::BlockOutboundLeader | Partial::BlockOutboundFollower => BlockOutboundCalls,
+                Partial::LowBandwidth => LowBandwidth,
             }),
         }
     }
@@ -227,7 +242,9 @@ impl Choice {
     pub fn replaces_leader(self) -> bool {
         match self {
             Self::Whole(fault) => fault.replaces_leader(),
-            Self::Partial(fault) => fault == Partial::NoPeersLeader,
+            Self::Partial(fault) => {
+                matches!(fault, Partial::NoPeersLeader | Partial::BlockInboundLeader | Partial::BlockOutboundLeader)
+            }
         }
     }
 
@@ -235,9 +252,14 @@ impl Choice {
     pub fn target(self) -> Target {
         match self {
             Self::Whole(fault) => fault.target(),
-            Self::Partial(Partial::NoPeersFollower | Partial::CutLinkFollowers | Partial::FlapFollower) => {
-                Target::Follower
-            }
+            Self::Partial(
+                Partial::NoPeersFollower
+                | Partial::CutLinkFollowers
+                | Partial::FlapFollower
+                | Partial::BlockInboundFollower
+                | Partial::BlockOutboundFollower,
+            ) => Target::Follower,
+            Self::Partial(Partial::LowBandwidth) => Target::All,
             Self::Partial(_) => Target::Leader,
         }
     }
