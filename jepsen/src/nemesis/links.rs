@@ -92,11 +92,12 @@ impl Nemesis {
                 Err(error) => Some(error.to_string()),
             };
             slowest = slowest.max(began.elapsed());
+            paths.push(format!("{SECRETS}/{name}"));
             if let Some(why) = failure {
                 let detail = format!("{SETTING}: {} did not take {LARGE_BYTES} bytes: {why}", client.address());
                 self.found.push(violation("failed-write", detail));
+                break;
             }
-            paths.push(format!("{SECRETS}/{name}"));
         }
         // The last follower may still be receiving.
         sleep(REST).await;

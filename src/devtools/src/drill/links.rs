@@ -75,13 +75,14 @@ impl Probes {
     /// Writes while the fault is on, and returns the violations.
     pub async fn run(&self) -> Vec<String> {
         if self.means == Means::LOW_BANDWIDTH {
-            let mut violations = Vec::new();
             for turn in 0..LARGE_WRITES {
-                if let Some((name, remote)) = self.masters.get(turn % self.masters.len().max(1)) {
-                    violations.extend(self.write_large(name, remote).await);
+                if let Some((name, remote)) = self.masters.get(turn % self.masters.len().max(1))
+                    && let Some(violation) = self.write_large(name, remote).await
+                {
+                    return vec![violation];
                 }
             }
-            return violations;
+            return Vec::new();
         }
         let mut waits = Vec::new();
         for (name, remote) in &self.masters {
