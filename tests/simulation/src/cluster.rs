@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_raft::{FEATURE_LEVEL, Member, feature_level};
+use barque_raft::{FEATURE_LEVEL, Member, MemberRole, feature_level};
 use barque_store::{MasterId, Store};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -25,6 +25,8 @@ const ORDER: Duration = Duration::from_secs(5);
 /// See the module's documentation.
 pub struct Cluster {
     masters: BTreeMap<MasterId, tokio::sync::Mutex<Master>>,
+    /// The members that it is bootstrapped with.
+    founders: Vec<Member>,
     doors: Mutex<BTreeMap<MasterId, Door>>,
     network: Arc<Network>,
     judge: Judge,
@@ -37,11 +39,16 @@ impl Cluster {
         let network = Network::new(plan.seed, plan.bug);
         let master = |id| Master::new(id, Arc::clone(&network), disk.clone(), plan);
         let masters = (1..=plan.masters).map(MasterId).map(|id| (id, tokio::sync::Mutex::new(master(id)))).collect();
-        let mut cluster = Self { masters, doors: Mutex::default(), network, judge, begun: Instant::now() };
+        let role = |id: u64| if plan.witness == Some(id) { MemberRole::Witness } else { MemberRole::Voter };
+        let founder = |id: u64| Member { role: role(id), ..member(MasterId(id)) };
+        let founders = (1..=plan.masters - plan.spares).map(founder).collect();
+        let mut cluster = Self { masters, founders, doors: Mutex::default(), network, judge, begun: Instant::now() };
         for id in cluster.ids() {
             cluster.start(id).await;
         }
-        cluster.initialize().await;
+        for founder in &cluster.founders {
+            cluster.initialize(founder.id).await;
+        }
         if plan.has_short_rings() {
             // Until then, what leaves a ring is lost to the checkers.
             cluster.await_feature_level().await;
@@ -53,7 +60,9 @@ impl Cluster {
     async fn await_feature_level(&self) {
         let deadline = Instant::now() + ORDER;
         let has_risen = |door: Door| feature_level(&door.store.view().snapshot()) == FEATURE_LEVEL;
-        while !self.ids().into_iter().all(|id| self.door(id).is_some_and(has_risen)) {
+        let is_ready =
+            |founder: &Member| founder.role == MemberRole::Witness || self.door(founder.id).is_some_and(has_risen);
+        while !self.founders.iter().all(is_ready) {
             if Instant::now() >= deadline {
                 self.judge.accuse("not-founded", format!("the feature level did not rise within {ORDER:?}"));
                 return;
@@ -62,15 +71,17 @@ impl Cluster {
         }
     }
 
-    async fn initialize(&self) {
-        let members: Vec<Member> = self.ids().into_iter().map(member).collect();
-        for id in self.ids() {
-            let Some(door) = self.door(id) else { continue };
-            let (store, members) = (door.store.clone(), members.clone());
-            if let Some(Err(error)) = door.ask(async move { store.initialize(&members).await }).await {
-                self.judge.accuse("not-founded", format!("master {id}: {error}"));
-            }
+    async fn initialize(&self, id: MasterId) {
+        let Some(door) = self.door(id) else { return };
+        let (store, members) = (door.store.clone(), self.founders.clone());
+        if let Some(Err(error)) = door.ask(async move { store.initialize(&members).await }).await {
+            self.judge.accuse("not-founded", format!("master {id}: {error}"));
         }
+    }
+
+    /// The network between the masters.
+    pub fn network(&self) -> &Network {
+        &self.network
     }
 
     /// All masters, whether they run or not.
@@ -98,7 +109,7 @@ impl Cluster {
     }
 
     /// Starts a master that does not run.
-    async fn start(&self, id: MasterId) {
+    pub async fn start(&self, id: MasterId) {
         let mut master = self.masters[&id].lock().await;
         if master.door().is_some() {
             return;
@@ -114,10 +125,19 @@ impl Cluster {
         }
     }
 
-    async fn kill(&self, id: MasterId, power: bool) {
+    /// Ends a master's process, or cuts its machine's power.
+    pub async fn kill(&self, id: MasterId, power: bool) {
         let mut master = self.masters[&id].lock().await;
         self.doors.lock().remove(&id);
         master.kill(power);
+    }
+
+    /// Kills a master, and starts it on an empty disk.
+    pub async fn replace_disk(&self, id: MasterId) {
+        self.kill(id, false).await;
+        self.masters[&id].lock().await.wipe();
+        self.start(id).await;
+        self.initialize(id).await;
     }
 
     async fn black_out(&self, until: Instant) {
@@ -154,6 +174,12 @@ impl Cluster {
         self.network.cut(&directions, true);
         sleep_until(until).await;
         self.network.cut(&directions, false);
+    }
+
+    async fn block(&self, calls: Vec<(MasterId, MasterId)>, until: Instant) {
+        self.network.block(&calls, true);
+        sleep_until(until).await;
+        self.network.block(&calls, false);
     }
 
     /// Lets a fault happen at its time, and ends it.
@@ -198,6 +224,17 @@ impl Cluster {
             What::Between(one, other) => {
                 let (one, other) = (MasterId(one), MasterId(other));
                 self.cut(vec![(one, other), (other, one)], until).await;
+            }
+            What::BlockCalls { from, to } => self.block(vec![(MasterId(from), MasterId(to))], until).await,
+            What::Firewall { who, inbound } => {
+                let Some(id) = self.resolve(who) else { return };
+                self.block(self.around(id, !inbound, inbound), until).await;
+            }
+            What::Throttle { who, kbit_per_second } => {
+                let Some(id) = self.resolve(who) else { return };
+                self.network.limit(id, Some(kbit_per_second));
+                sleep_until(until).await;
+                self.network.limit(id, None);
             }
             What::Slow(delay) => {
                 self.network.slow(Duration::from_millis(delay));

@@ -53,6 +53,27 @@ pub enum What {
     },
     /// Two masters do not reach each other.
     Between(u64, u64),
+    /// A firewall drops one master's calls to another. Calls in the other direction work.
+    BlockCalls {
+        /// The caller.
+        from: u64,
+        /// The callee.
+        to: u64,
+    },
+    /// A firewall drops all calls to a master, or all of its own.
+    Firewall {
+        /// Whose.
+        who: Who,
+        /// It is the calls to that master.
+        inbound: bool,
+    },
+    /// A master's uplink has limited bandwidth.
+    Throttle {
+        /// Whose.
+        who: Who,
+        /// What is left.
+        kbit_per_second: u64,
+    },
     /// Messages take up to so long (ms).
     Slow(u64),
     /// Of a thousand requests, so many come twice and so many break their
@@ -93,9 +114,9 @@ pub fn draw(seed: u64, masters: u64, length: u64, mode: Mode) -> Vec<Fault> {
     let mut faults = Vec::new();
     // Each run has its own temper: some are wild, some go for one thing.
     let pause = random.random_range(400..4000_u64);
-    let mut kinds: Vec<u32> = (0..10).collect();
+    let mut kinds: Vec<u32> = (0..12).collect();
     kinds.shuffle(&mut random);
-    kinds.truncate(random.random_range(2..=10));
+    kinds.truncate(random.random_range(2..=12));
     let mut at = random.random_range(1000..3000_u64);
     while at + 1000 < length {
         let lasts = match random.random_range(0..10) {
@@ -122,6 +143,10 @@ pub fn draw(seed: u64, masters: u64, length: u64, mode: Mode) -> Vec<Fault> {
             6 if mode == Mode::Safety => What::Slow(random.random_range(5..250)),
             7 => What::Disturb { repeated: random.random_range(0..200), broken: random.random_range(0..20) },
             8 => What::FullDisk(who),
+            10 if random.random_bool(0.5) => What::BlockCalls { from: master, to: other },
+            10 => What::Firewall { who, inbound: random.random_bool(0.5) },
+            11 if mode == Mode::Safety => What::Throttle { who, kbit_per_second: random.random_range(50..2000) },
+            11 => What::Throttle { who, kbit_per_second: random.random_range(2000..10_000) },
             _ => What::HandOver(master),
         };
         faults.push(Fault { at, lasts, what });

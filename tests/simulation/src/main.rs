@@ -10,6 +10,7 @@
 //! hours of it in seconds, and [`changes`] what becomes of workloads that people
 //! change again and again. [`unique`] checks that unique Pods never run twice, and
 //! [`control`] that self-healing is no worse than doing nothing. [`survive`] checks predictions of a zone's loss.
+//! [`links`] checks the masters behind firewalls and on slow links.
 
 mod batch;
 mod bugs;
@@ -21,6 +22,7 @@ mod control;
 mod disk;
 mod faults;
 mod judge;
+mod links;
 mod master;
 mod network;
 mod nodes;
@@ -32,6 +34,7 @@ mod scenarios;
 mod survive;
 mod systems;
 mod unique;
+mod uplink;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -99,6 +102,13 @@ pub struct Options {
         "workloads",
     ])]
     survive: bool,
+    /// Checks the masters behind firewalls and on slow links instead. Each seed
+    /// runs all cases, or those whose names begin with PREFIX.
+    #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "", conflicts_with_all = [
+        "bug", "bugs", "changes", "control", "masters", "mode", "scenarios", "seconds", "survive", "twice", "unique",
+        "workloads",
+    ])]
+    links: Option<String>,
     /// Plays the scenarios of a directory instead, or one, and compares what
     /// happens with the timeline beside it.
     #[arg(long)]
@@ -124,6 +134,10 @@ fn main() -> ExitCode {
         let plan: control::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
         report_and_exit(control::execute(plan, root()));
     }
+    if let Some(plan) = std::env::var_os(links::PLAN) {
+        let plan: links::Plan = serde_json::from_str(plan.to_str().expect("text")).expect("a plan");
+        report_and_exit(links::execute(plan, root()));
+    }
     if let Ok(seed) = std::env::var(survive::SEED) {
         report_and_exit(survive::execute(seed.parse().expect("a seed")));
     }
@@ -133,6 +147,7 @@ fn main() -> ExitCode {
             Some(path) => scenarios::run(path, &options),
             None if options.changes => changes::run(&options),
             None if options.control => control::run(&options),
+            None if options.links.is_some() => links::run(&options),
             None if options.survive => survive::run(&options),
             None if options.bugs => batch::catch_bugs(&options),
             None if options.unique || options.bug.is_some_and(Bug::breaks_uniqueness) => unique::run(&options),

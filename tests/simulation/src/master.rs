@@ -46,6 +46,7 @@ pub struct Master {
     lives: u32,
     bug: Option<Bug>,
     free: Arc<AtomicU64>,
+    witness: bool,
     workloads: bool,
     short_rings: bool,
     ignores_slow_disks: bool,
@@ -71,6 +72,7 @@ impl Master {
             lives: 0,
             bug: plan.bug,
             free,
+            witness: plan.witness == Some(id.0),
             workloads,
             short_rings,
             ignores_slow_disks: plan.ignores_slow_disks,
@@ -81,6 +83,7 @@ impl Master {
     fn options(&self, dead: CancellationToken) -> Options {
         let wiring = Wiring::Other(self.network.access(self.id, dead));
         let mut options = Options::new(self.id, format!("master-{}", self.id), "simulation", &self.dir, wiring);
+        options.witness = self.witness;
         options.bounds = Bounds {
             // Small, so that snapshots are made, sent and installed all the time.
             snapshot_entries: 200,
@@ -184,6 +187,11 @@ impl Master {
         }
         self.dir = next;
         running.dead.cancel();
+    }
+
+    /// Deletes the data of a master that does not run.
+    pub fn wipe(&self) {
+        std::fs::remove_dir_all(&self.dir).expect("a directory in memory");
     }
 
     /// Fills its disk, or makes room again.

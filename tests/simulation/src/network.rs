@@ -1,6 +1,7 @@
 //! A network in memory, on which requests travel between masters. They take
 //! time, overtake each other, come twice, and wait while the way is cut;
-//! connections break as those of TCP do.
+//! connections break as those of TCP do. A firewall may block calls in one
+//! direction, and a machine's [`Uplink`] may have limited bandwidth.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,11 +20,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::body::Body;
 
 use crate::bugs::Bug;
+use crate::uplink::Uplink;
 
 /// A connection over a way that is cut for that long is given up.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
@@ -31,11 +33,39 @@ const KEEP_ALIVE: Duration = Duration::from_secs(3);
 const FRAMES_ON_THE_WAY: usize = 64;
 /// Requests with a longer content do not come twice.
 const REPEATED_BYTES: u64 = 1 << 20;
+/// What one stream puts into its connection's queue at a time, like a socket's send buffer.
+const SEND_BUFFER_BYTES: usize = 1 << 20;
+/// A longer message arrives in pieces.
+const PIECE_BYTES: usize = 64 << 10;
+/// Queued bytes may leave sooner than was computed: a limit is lifted, or another connection closes.
+const UPLINK_POLL: Duration = Duration::from_millis(50);
 
 /// Answers the requests of peers.
 pub type Service = Arc<dyn Fn(http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
 
-type Parts = mpsc::Receiver<(Instant, Result<Frame<Bytes>, WireError>)>;
+/// A part of a message, and when it arrives.
+type Part = (Instant, Result<Frame<Bytes>, WireError>);
+type Parts = mpsc::Receiver<Part>;
+
+/// One direction of a connection.
+#[derive(Clone, Copy)]
+struct Route {
+    from: MasterId,
+    to: MasterId,
+    /// Who opened the connection, and who accepted it.
+    call: (MasterId, MasterId),
+}
+
+impl Route {
+    /// The direction of the requests.
+    fn of_call(from: MasterId, to: MasterId) -> Self {
+        Self { from, to, call: (from, to) }
+    }
+
+    fn back(self) -> Self {
+        Self { from: self.to, to: self.from, call: self.call }
+    }
+}
 
 /// A master that can be reached.
 #[derive(Clone)]
@@ -51,6 +81,12 @@ struct Ways {
     silent: BTreeSet<MasterId>,
     /// Cuts of a direction; they may overlap.
     cuts: BTreeMap<(MasterId, MasterId), u32>,
+    /// Blocked calls, by caller and callee; they may overlap.
+    blocks: BTreeMap<(MasterId, MasterId), u32>,
+    /// Of the machines whose bandwidth has ever been limited.
+    uplinks: BTreeMap<MasterId, Uplink>,
+    /// What distance adds to every delay.
+    latency: Duration,
     /// Longest usual delay.
     delay: Duration,
     /// Of a thousand requests, so many come twice.
@@ -58,6 +94,7 @@ struct Ways {
     /// Of a thousand requests, so many break their connection.
     broken: u32,
     connections: Vec<Arc<Connection>>,
+    last_connection_id: u64,
     random: StdRng,
     /// The last answer to a question for a read index, if old ones are given.
     old_index: Option<Bytes>,
@@ -80,10 +117,14 @@ impl Network {
             ports: BTreeMap::new(),
             silent: BTreeSet::new(),
             cuts: BTreeMap::new(),
+            blocks: BTreeMap::new(),
+            uplinks: BTreeMap::new(),
+            latency: Duration::ZERO,
             delay: USUAL_DELAY,
             repeated: 0,
             broken: 0,
             connections: Vec::new(),
+            last_connection_id: 0,
             random: StdRng::seed_from_u64(seed),
             old_index: None,
             bug,
@@ -115,7 +156,7 @@ impl Network {
         if silent {
             ways.silent.insert(id);
         }
-        for connection in ways.connections.iter().filter(|other| other.from == id || other.to == id) {
+        for connection in ways.connections.iter().filter(|other| other.route.from == id || other.route.to == id) {
             if silent {
                 connection.dead.cancel();
             } else {
@@ -126,13 +167,26 @@ impl Network {
 
     /// Cuts directions, or joins them again.
     pub fn cut(&self, directions: &[(MasterId, MasterId)], cut: bool) {
-        let mut ways = self.ways.lock();
-        for direction in directions {
-            let cuts = ways.cuts.entry(*direction).or_default();
-            *cuts = if cut { *cuts + 1 } else { cuts.saturating_sub(1) };
-        }
-        drop(ways);
+        count(&mut self.ways.lock().cuts, directions, cut);
         self.changed.send_replace(());
+    }
+
+    /// Blocks calls, or allows them again, as a firewall's rule on the callee's port does. The caller cannot
+    /// connect, and its connections go silent. Those that the callee opens work in both directions.
+    pub fn block(&self, calls: &[(MasterId, MasterId)], blocked: bool) {
+        count(&mut self.ways.lock().blocks, calls, blocked);
+        self.changed.send_replace(());
+    }
+
+    /// Limits the bandwidth of a machine's uplink, or lifts the limit.
+    pub fn limit(&self, id: MasterId, kbit_per_second: Option<u64>) {
+        let now = Instant::now();
+        self.ways.lock().uplinks.entry(id).or_insert_with(|| Uplink::new(now)).limit(kbit_per_second, now);
+    }
+
+    /// Sets what distance adds to every round trip.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.ways.lock().latency = round_trip / 2;
     }
 
     /// Sets the longest usual delay.
@@ -147,9 +201,11 @@ impl Network {
         (ways.repeated, ways.broken) = (repeated, broken);
     }
 
-    fn is_cut(&self, from: MasterId, to: MasterId) -> bool {
+    fn is_cut(&self, route: Route) -> bool {
         let ways = self.ways.lock();
-        ways.silent.contains(&to) || ways.cuts.get(&(from, to)).is_some_and(|cuts| *cuts > 0)
+        ways.silent.contains(&route.to)
+            || ways.cuts.get(&(route.from, route.to)).is_some_and(|cuts| *cuts > 0)
+            || ways.blocks.get(&route.call).is_some_and(|blocks| *blocks > 0)
     }
 
     /// Half of all lines are refused, as by an earlier version: only calls of their
@@ -181,7 +237,7 @@ impl Network {
         if ways.random.random_ratio(1, 200) {
             micros *= 10;
         }
-        Instant::now() + Duration::from_micros(micros)
+        Instant::now() + ways.latency + Duration::from_micros(micros)
     }
 
     fn draws(&self, of_a_thousand: impl Fn(&Ways) -> u32) -> bool {
@@ -191,9 +247,9 @@ impl Network {
     }
 
     /// Waits until the way is open in a direction.
-    async fn open(&self, from: MasterId, to: MasterId) {
+    async fn open(&self, route: Route) {
         let mut changed = self.changed.subscribe();
-        while self.is_cut(from, to) {
+        while self.is_cut(route) {
             if changed.changed().await.is_err() {
                 return;
             }
@@ -201,9 +257,9 @@ impl Network {
     }
 
     /// Waits until the way is cut in one of both directions.
-    async fn interrupted(&self, one: MasterId, other: MasterId) {
+    async fn interrupted(&self, route: Route) {
         let mut changed = self.changed.subscribe();
-        while !self.is_cut(one, other) && !self.is_cut(other, one) {
+        while !self.is_cut(route) && !self.is_cut(route.back()) {
             if changed.changed().await.is_err() {
                 return;
             }
@@ -212,12 +268,20 @@ impl Network {
 
     /// Waits for something that was sent: it comes not before a moment, and not
     /// through a cut.
-    async fn arrive(&self, at: Instant, from: MasterId, to: MasterId) {
+    async fn arrive(&self, at: Instant, route: Route) {
         sleep_until(at).await;
-        if self.is_cut(from, to) {
-            self.open(from, to).await;
+        if self.is_cut(route) {
+            self.open(route).await;
             sleep_until(self.arrival()).await;
         }
+    }
+}
+
+/// Counts one fault more on each pair, or one less.
+fn count(faults: &mut BTreeMap<(MasterId, MasterId), u32>, pairs: &[(MasterId, MasterId)], begins: bool) {
+    for pair in pairs {
+        let active = faults.entry(*pair).or_default();
+        *active = if begins { *active + 1 } else { active.saturating_sub(1) };
     }
 }
 
@@ -234,20 +298,22 @@ impl Wires for Access {
             if dead.is_cancelled() {
                 std::future::pending::<()>().await;
             }
-            network.arrive(network.arrival(), from, to).await;
+            let route = Route::of_call(from, to);
+            network.arrive(network.arrival(), route).await;
             let listens = network.ways.lock().ports.contains_key(&to);
-            network.arrive(network.arrival(), to, from).await;
+            network.arrive(network.arrival(), route.back()).await;
             if !listens {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
+            let mut ways = network.ways.lock();
+            ways.last_connection_id += 1;
             let connection = Arc::new(Connection {
                 network: Arc::clone(&network),
-                from,
-                to,
+                id: ways.last_connection_id,
+                route,
                 closed: CancellationToken::new(),
                 dead: CancellationToken::new(),
             });
-            let mut ways = network.ways.lock();
             ways.connections.retain(|other| !other.closed.is_cancelled());
             ways.connections.push(Arc::clone(&connection));
             drop(ways);
@@ -260,8 +326,9 @@ impl Wires for Access {
 
 struct Connection {
     network: Arc<Network>,
-    from: MasterId,
-    to: MasterId,
+    id: u64,
+    /// The direction of its requests.
+    route: Route,
     closed: CancellationToken,
     /// One end is no more, and the other does not know it yet.
     dead: CancellationToken,
@@ -273,8 +340,8 @@ fn lost() -> WireError {
 
 impl Connection {
     /// Waits for something that was sent over this connection.
-    async fn arrive(&self, at: Instant, from: MasterId, to: MasterId) {
-        self.network.arrive(at, from, to).await;
+    async fn arrive(&self, at: Instant, route: Route) {
+        self.network.arrive(at, route).await;
         if self.dead.is_cancelled() {
             std::future::pending::<()>().await;
         }
@@ -284,10 +351,10 @@ impl Connection {
     async fn end(self: Arc<Self>) -> Result<(), WireError> {
         let silence = async {
             loop {
-                self.network.interrupted(self.from, self.to).await;
+                self.network.interrupted(self.route).await;
                 let both = async {
-                    self.network.open(self.from, self.to).await;
-                    self.network.open(self.to, self.from).await;
+                    self.network.open(self.route).await;
+                    self.network.open(self.route.back()).await;
                 };
                 if timeout(KEEP_ALIVE, both).await.is_err() {
                     return;
@@ -306,26 +373,61 @@ impl Connection {
         Err(lost())
     }
 
-    /// Sends the parts of a content, in their order.
-    async fn send(&self, mut content: Body, parts: mpsc::Sender<(Instant, Result<Frame<Bytes>, WireError>)>) {
+    /// Queues bytes on the sender's uplink, and returns the offset of their end. `None` if it has never had a limit.
+    fn write(&self, sender: MasterId, bytes: usize) -> Option<u64> {
+        let mut ways = self.network.ways.lock();
+        Some(ways.uplinks.get_mut(&sender)?.write(self.id, &self.closed, bytes, Instant::now()))
+    }
+
+    fn time_until(&self, sender: MasterId, offset: u64) -> Option<Duration> {
+        self.network.ways.lock().uplinks.get_mut(&sender)?.time_until(self.id, offset, Instant::now())
+    }
+
+    /// Waits until the bytes before an offset have left the sender's uplink.
+    async fn transmitted(&self, sender: MasterId, offset: u64) {
+        while let Some(wait) = self.time_until(sender, offset) {
+            sleep(wait.min(UPLINK_POLL)).await;
+        }
+    }
+
+    /// Sends the parts of a content, in their order, until nobody takes them. Headers and trailers need no bandwidth.
+    async fn send(&self, sender: MasterId, mut content: Body, parts: mpsc::Sender<Part>) {
         let mut last = Instant::now();
         while let Some(part) = content.frame().await {
-            last = last.max(self.network.arrival());
             let part = part.map_err(|status| -> WireError { status.into() });
-            if parts.send((last, part)).await.is_err() {
-                return;
+            let data: Option<Bytes> = part.as_ref().ok().and_then(|frame| frame.data_ref().cloned());
+            let Some(mut data) = data else {
+                last = last.max(self.network.arrival());
+                if parts.send((last, part)).await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            while !data.is_empty() {
+                let mut buffered = data.split_to(data.len().min(SEND_BUFFER_BYTES));
+                let end = self.write(sender, buffered.len());
+                while !buffered.is_empty() {
+                    let piece = buffered.split_to(buffered.len().min(PIECE_BYTES));
+                    if let Some(end) = end {
+                        self.transmitted(sender, end - buffered.len() as u64).await;
+                    }
+                    last = last.max(self.network.arrival());
+                    if parts.send((last, Ok(Frame::data(piece)))).await.is_err() {
+                        return;
+                    }
+                }
             }
         }
     }
 
     /// The same content where it arrives.
-    fn received(self: &Arc<Self>, parts: Parts, from: MasterId, to: MasterId, guard: Option<DropGuard>) -> Body {
+    fn received(self: &Arc<Self>, parts: Parts, route: Route, guard: Option<DropGuard>) -> Body {
         let state = (Arc::clone(self), parts, guard);
         Body::new(StreamBody::new(futures::stream::unfold(Some(state), move |state| async move {
             let (connection, mut parts, guard) = state?;
             let next = async {
                 let (at, part) = parts.recv().await?;
-                connection.arrive(at, from, to).await;
+                connection.arrive(at, route).await;
                 Some(part)
             };
             let part = tokio::select! {
@@ -345,28 +447,28 @@ impl Connection {
         done: CancellationToken,
     ) -> oneshot::Receiver<(Instant, http::Response<Parts>)> {
         let (answer, answered) = oneshot::channel();
-        let port = self.network.ways.lock().ports.get(&self.to).cloned();
+        let port = self.network.ways.lock().ports.get(&self.route.to).cloned();
         let Some(port) = port else { return answered };
         let (head, content) = request.into_parts();
         let (sender, parts) = mpsc::channel(FRAMES_ON_THE_WAY);
         let (here, sent) = (Arc::clone(self), done.clone());
-        tokio::spawn(async move { sent.run_until_cancelled(here.send(content, sender)).await });
+        tokio::spawn(async move { sent.run_until_cancelled(here.send(here.route.from, content, sender)).await });
         let (there, at) = (Arc::clone(self), self.network.arrival());
         port.runtime.spawn(async move {
             let work = async {
-                there.arrive(at, there.from, there.to).await;
-                let content = there.received(parts, there.from, there.to, None);
+                there.arrive(at, there.route).await;
+                let content = there.received(parts, there.route, None);
                 let mut request = http::Request::from_parts(head, content);
-                request.extensions_mut().insert(Caller(there.from));
+                request.extensions_mut().insert(Caller(there.route.from));
                 let (head, content) = (port.service)(request).await.into_parts();
                 let (sender, parts) = mpsc::channel(FRAMES_ON_THE_WAY);
                 if answer.send((there.network.arrival(), http::Response::from_parts(head, parts))).is_ok() {
-                    there.send(content, sender).await;
+                    there.send(there.route.to, content, sender).await;
                 }
             };
             let given_up = async {
                 done.cancelled().await;
-                there.arrive(there.network.arrival(), there.from, there.to).await;
+                there.arrive(there.network.arrival(), there.route).await;
             };
             tokio::select! {
                 biased;
@@ -436,7 +538,7 @@ impl Connection {
                 self.closed.cancelled().await;
                 return Err(lost());
             };
-            self.arrive(at, self.to, self.from).await;
+            self.arrive(at, self.route.back()).await;
             Ok(answer)
         };
         let answer = tokio::select! {
@@ -445,7 +547,7 @@ impl Connection {
             answer = answer => answer?,
         };
         let (head, parts) = answer.into_parts();
-        let mut content = self.received(parts, self.to, self.from, Some(guard));
+        let mut content = self.received(parts, self.route.back(), Some(guard));
         if asks_index && self.network.ways.lock().bug == Some(Bug::ReusedReadIndex) {
             content = self.network.old_index(content).await?;
         }

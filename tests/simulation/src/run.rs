@@ -44,6 +44,10 @@ pub struct Plan {
     pub seed: u64,
     /// Masters.
     pub masters: u64,
+    /// The one of them that is a witness.
+    pub witness: Option<u64>,
+    /// The last so many of them run, but are no members yet.
+    pub spares: u64,
     /// How long faults are injected (ms).
     pub length: u64,
     /// Whether clients must get on all the time.
@@ -228,6 +232,8 @@ impl Plan {
         Self {
             seed,
             masters,
+            witness: None,
+            spares: 0,
             length,
             lively: mode == Mode::Liveness,
             faults,

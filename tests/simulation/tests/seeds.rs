@@ -90,3 +90,39 @@ fn self_healing_is_no_worse_than_doing_nothing() {
 fn the_prediction_matches_a_simulated_loss() {
     simulate(&["--survive", "--seeds", "3"]);
 }
+
+/// Keeps out a leader that stays although others cannot call it, and leadership that never rests behind a firewall.
+#[test]
+fn three_masters_serve_under_every_pattern_of_blocked_calls() {
+    simulate(&["--links", "three", "--seeds", "1"]);
+}
+
+/// The same where one of the three cannot take over.
+#[test]
+fn two_masters_and_a_witness_serve_under_every_pattern_of_blocked_calls() {
+    simulate(&["--links", "witness", "--seeds", "1"]);
+}
+
+/// Keeps out a leader that is linked with a minority only.
+#[test]
+fn five_masters_serve_through_a_majority_under_blocked_calls() {
+    simulate(&["--links", "five", "--seeds", "1"]);
+}
+
+/// Keeps heartbeats from queueing behind entries and snapshots, and those from being sent twice.
+#[test]
+fn bulk_data_on_slow_links_causes_no_election() {
+    simulate(&["--links", "bandwidth", "--seeds", "1"]);
+}
+
+/// Keeps a join through a closed port from costing the quorum.
+#[test]
+fn a_learner_that_cannot_call_the_leader_gets_no_vote() {
+    simulate(&["--links", "learner", "--seeds", "1"]);
+}
+
+/// Keeps out leadership transfers that fail writes, or after which writers wait for an ordinary election.
+#[test]
+fn leadership_transfers_fail_no_write_and_pause_none_for_long() {
+    simulate(&["--links", "transfer", "--seeds", "1"]);
+}
