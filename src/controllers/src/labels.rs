@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use barque_api::k8s_openapi::api::core::v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
+use barque_api::k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use barque_model::selector::Predicate;
 
@@ -15,6 +15,13 @@ pub(crate) fn selects_node(spec: &PodSpec, node: &Node) -> bool {
     let plain = spec.node_selector.iter().flatten().all(|(key, value)| label(key) == Some(value));
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    plain && required.is_none_or(|required| matches_node(required, node))
+}
+
+/// Whether a node fulfils one of a selector's terms.
+pub(crate) fn matches_node(selector: &NodeSelector, node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    let label = |key: &str| labels.and_then(|labels| labels.get(key)).map(String::as_str);
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let field = |key: &str| (key == "metadata.name").then_some(name);
     let matches = |term: &NodeSelectorTerm| {
@@ -25,7 +32,7 @@ pub(crate) fn selects_node(spec: &PodSpec, node: &Node) -> bool {
             && labels.iter().all(|rule| holds(rule, label(&rule.key)))
             && fields.iter().all(|rule| holds(rule, field(&rule.key)))
     };
-    plain && required.is_none_or(|required| required.node_selector_terms.iter().any(matches))
+    selector.node_selector_terms.iter().any(matches)
 }
 
 fn holds(rule: &NodeSelectorRequirement, value: Option<&str>) -> bool {

@@ -137,6 +137,12 @@ pub fn condition<'a>(pod: &'a impl PodView, kind: &str) -> Option<&'a PodConditi
     pod.conditions().iter().find(|condition| condition.type_ == kind)
 }
 
+/// When a bound Pod got its node. One that was created with `nodeName` lacks the condition until its agent reports.
+pub fn bound_at(pod: &Pod) -> Option<Timestamp> {
+    let scheduled = condition(pod, "PodScheduled").and_then(|condition| condition.last_transition_time.as_ref());
+    scheduled.or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
+}
+
 /// Whether it is ready to serve.
 pub fn is_ready(pod: &impl PodView) -> bool {
     condition(pod, "Ready").is_some_and(|condition| condition.status == "True")

@@ -17,7 +17,7 @@ use barque_runtime::{
 use parking_lot::Mutex;
 
 use super::fencing::awaiting_fence;
-use super::replacement::is_replaceable;
+use super::replacement::{NodeFailure, may_evict_early};
 use super::taints::{Patience, patience};
 use super::zones::{Zones, zone_of};
 use super::{Ears, Hearing, NODES, NodeLifecycleOptions, UNREACHABLE, all_nodes, gives_up, node_taints};
@@ -75,11 +75,9 @@ impl TaintEvictionController {
                 Err(_) => true,
             };
             let Some(mut left) = time_left(&pod.value, &taints, held_back || awaits_fence, context) else { continue };
-            // A Pod that is still ready was spared: the masters may be the isolated ones.
-            if let Some((taint, wait)) = replacement
+            if let Some(wait) = replacement
                 && !awaits_fence
-                && !pods::is_ready(&pod.value)
-                && is_replaceable(&pod.value, taint, &context.snapshot)
+                && may_evict_early(&pod.value, &node.value, NodeFailure::Dead, context)
             {
                 left = left.min(wait);
             }
@@ -89,6 +87,10 @@ impl TaintEvictionController {
                 ahead.insert(pod.record.key().object.clone());
                 next = Some(next.map_or(left, |earlier| earlier.min(left)));
             }
+        }
+        // Another node may become able to take a waiting Pod, and its change does not lead here.
+        if let Some(after) = self.options.replace_after.filter(|_| replacement.is_some()) {
+            next = next.map(|next| next.min(after));
         }
         let mut reconcile = Reconcile { requeue_after: next, ..Reconcile::default() };
         if held_back && taints.iter().any(|(taint, _)| gives_up(taint)) {
@@ -110,14 +112,15 @@ impl TaintEvictionController {
         reconcile
     }
 
-    /// With fast replacement: a node's `unreachable` taint, and the least time until
-    /// its machine will have been down for long enough.
-    fn replacement<'a>(&self, context: &ReconcileContext, node: &'a Typed<Node>) -> Option<(&'a Taint, Duration)> {
+    /// With fast replacement: the least time until an unreachable node will have been down for long enough.
+    fn replacement(&self, context: &ReconcileContext, node: &Typed<Node>) -> Option<Duration> {
         let after = self.options.replace_after?;
-        let taint = node_taints(&node.value).iter().find(|taint| gives_up(taint) && taint.key == UNREACHABLE)?;
+        if !node_taints(&node.value).iter().any(|taint| gives_up(taint) && taint.key == UNREACHABLE) {
+            return None;
+        }
         let down_for = self.liveness.down_for(&node.record.key().object.name);
         let down_for = down_for.filter(|_| self.zones(&context.snapshot).allows_replacement());
-        Some((taint, after.saturating_sub(down_for.unwrap_or_default())))
+        Some(after.saturating_sub(down_for.unwrap_or_default()))
     }
 
     /// How long ago each taint was put.
@@ -203,8 +206,7 @@ fn time_left(
     held_back: bool,
     context: &ReconcileContext,
 ) -> Option<Duration> {
-    let bound = pods::condition(pod, "PodScheduled").and_then(|condition| condition.last_transition_time.as_ref());
-    let bound_for = bound.and_then(|bound| clock::age(context.now, bound.0)).unwrap_or(Duration::MAX);
+    let bound_for = pods::bound_at(pod).and_then(|bound| clock::age(context.now, bound)).unwrap_or(Duration::MAX);
     let mut least = None::<Duration>;
     for (taint, age) in taints.iter().filter(|(taint, _)| !(held_back && gives_up(taint))) {
         let left = match patience(pod, taint) {

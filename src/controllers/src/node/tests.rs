@@ -7,6 +7,7 @@ use crate::testing::Cluster;
 use barque_api::Object;
 use serde_json::{Value, json};
 
+mod early;
 mod outages;
 mod partial;
 

@@ -148,7 +148,7 @@ impl Liveness for Probed {
     }
 }
 
-fn probed(nodes: usize, masters: usize) -> Cluster {
+pub(super) fn probed(nodes: usize, masters: usize) -> Cluster {
     let cluster = Cluster::with_liveness(|indexes, liveness| {
         let ears: Arc<dyn Liveness> = Arc::new(Probed(Arc::clone(liveness) as _));
         let options = NodeLifecycleOptions { replace_after: Some(Duration::from_secs(15)), ..Default::default() };
