@@ -18,6 +18,8 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The `PreferNoSchedule` taint of a node that is ranked last.
 pub(crate) const UNRELIABLE: &str = node_health::UNRELIABLE;
+/// A soft taint that exists only here, for a node that cannot run Pods. No toleration applies to it.
+pub(crate) const FAILED: &str = "barque.internal/failed";
 /// Prefix of a Docker node's `containerRuntimeVersion`.
 const DOCKER: &str = "docker://";
 /// A feature that Docker nodes report in `status.runtimeHandlers`.
@@ -33,7 +35,7 @@ pub struct NodeInfo {
     /// `spec.taints` that keep Pods away (`NoSchedule`, `NoExecute`).
     pub taints: Vec<TaintInfo>,
     /// `spec.taints` with `PreferNoSchedule`. A node that is a [last resort](Verdict::is_last_resort) counts as
-    /// tainted unreliable.
+    /// tainted unreliable, and one that cannot run Pods has a taint that says so.
     pub soft_taints: Vec<TaintInfo>,
     /// `spec.unschedulable`.
     pub unschedulable: bool,
@@ -104,9 +106,14 @@ impl NodeInfo {
         }
         let mut soft_taints: Vec<_> =
             taints.iter().filter(|t| t.effect == "PreferNoSchedule").map(TaintInfo::from).collect();
-        if Verdict::of(node).is_last_resort() && soft_taints.iter().all(|taint| taint.key != UNRELIABLE) {
-            let effect = "PreferNoSchedule".to_owned();
-            soft_taints.push(TaintInfo { key: UNRELIABLE.to_owned(), value: String::new(), effect });
+        let verdict = Verdict::of(node);
+        // A node that has never reported is not known to have failed.
+        let has_reported = status.iter().flat_map(|s| s.conditions.iter().flatten()).any(|c| c.type_ == "Ready");
+        for (key, applies) in [(UNRELIABLE, verdict.is_last_resort()), (FAILED, has_reported && !verdict.runs_pods())] {
+            if applies && soft_taints.iter().all(|taint| taint.key != key) {
+                let effect = "PreferNoSchedule".to_owned();
+                soft_taints.push(TaintInfo { key: key.to_owned(), value: String::new(), effect });
+            }
         }
         Self {
             name: Arc::from(node.metadata.name.as_deref().unwrap_or_default()),
@@ -119,6 +126,11 @@ impl NodeInfo {
             features,
             images: images.collect(),
         }
+    }
+
+    /// Whether it is silent, not ready or unfit. A Pod that tolerates this still gets it only as the last choice.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.soft_taints.iter().any(|taint| taint.key == FAILED)
     }
 
     /// Whether it cannot run a field that not all runtimes support.

@@ -225,6 +225,26 @@ fn a_node_with_a_fault_gets_only_the_pods_that_fit_nowhere_else() {
     }
 }
 
+/// Keeps out a replacement that goes back to the dead node, which is the emptiest one.
+#[test]
+fn a_failed_node_comes_last_whatever_a_pod_tolerates() {
+    let ready = |status: &str| json!({"type": "Ready", "status": status});
+    let reporting = |conditions: Value| json!({"status": {"conditions": conditions}});
+    let unfit = json!([ready("True"), {"type": barque_api::machine::UNFIT, "status": "True"}]);
+    let unreliable = json!([ready("True"), {"type": "DNSUnavailable", "status": "True"}]);
+    for failed in [json!([ready("Unknown")]), json!([ready("False")]), unfit] {
+        for other in [json!([ready("True")]), unreliable.clone()] {
+            for toleration in [json!({"operator": "Exists"}), json!({"operator": "Exists", "effect": "NoSchedule"})] {
+                let state = cluster([node("a", reporting(failed.clone())), node("b", reporting(other.clone()))], []);
+                let mut spec = requests(1000, 64);
+                spec["tolerations"] = json!([toleration]);
+                let plan = run(&state, (0..5).map(|i| pod(&format!("p{i}"), spec.clone())));
+                assert_eq!(nodes_of(&plan), ["a", "b", "b", "b", "b"], "{failed} {other} {toleration}");
+            }
+        }
+    }
+}
+
 fn spread(key: &str, when: &str, max_skew: i32) -> Value {
     json!({"topologySpreadConstraints": [{
         "topologyKey": key, "whenUnsatisfiable": when, "maxSkew": max_skew,

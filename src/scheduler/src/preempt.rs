@@ -28,16 +28,16 @@ pub struct Victims {
     violations: usize,
 }
 
-/// How much a loss matters; less is better.
-type Price = (usize, Option<i32>, i64, usize, Reverse<i64>, Slot);
+/// How much a loss matters; less is better. A failed node comes last: its victims would never end.
+type Price = (bool, usize, Option<i32>, i64, usize, Reverse<i64>, Slot);
 
 impl Victims {
-    fn price(&self, slot: Slot) -> Price {
+    fn price(&self, slot: Slot, has_failed: bool) -> Price {
         let highest = self.pods.first().map(|pod| pod.priority);
         // Many Pods of low priority matter more than one.
         let sum = self.pods.iter().map(|pod| i64::from(pod.priority) - i64::from(i32::MIN) + 1).sum();
         let oldest = self.pods.iter().filter(|pod| Some(pod.priority) == highest).map(|pod| pod.started).min();
-        (self.violations, highest, sum, self.pods.len(), Reverse(oldest.unwrap_or(i64::MAX)), slot)
+        (has_failed, self.violations, highest, sum, self.pods.len(), Reverse(oldest.unwrap_or(i64::MAX)), slot)
     }
 }
 
@@ -179,16 +179,16 @@ impl Offers {
         }
     }
 
-    /// Whether an offer violates no disruption budget: then the first one does
-    /// not.
+    /// Whether an offer of a working node violates no disruption budget: then the first one is such.
     fn has_harmless(&self) -> bool {
-        self.open.first_key_value().is_some_and(|((violations, ..), _)| *violations == 0)
+        self.open.first_key_value().is_some_and(|((has_failed, violations, ..), _)| !*has_failed && *violations == 0)
     }
 
     fn look(&mut self, work: &Work<'_>, group: &mut Group, pod: &PodInfo, slot: Slot) {
         match victims_on(work, group, pod, slot) {
             Ok(victims) => {
-                self.open.insert(victims.price(slot), (stamp(work, slot), victims));
+                let has_failed = work.state.node(slot).is_some_and(|node| node.has_failed());
+                self.open.insert(victims.price(slot, has_failed), (stamp(work, slot), victims));
             }
             Err(reasons) => {
                 for reason in reasons {

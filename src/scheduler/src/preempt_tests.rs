@@ -209,3 +209,12 @@ fn a_thousand_pods_make_room_on_a_thousand_nodes() {
     assert_eq!((plan.preemptions.len(), victims(&plan).len()), (1_000, 1_000), "one for one");
     assert!(plan.preemptions.iter().flat_map(|p| &p.victims).all(|victim| victim.priority == 0), "the least important");
 }
+
+#[test]
+fn a_dead_node_is_the_last_on_which_pods_are_preempted() {
+    let silent = json!([{"type": "Ready", "status": "Unknown"}]);
+    let dead = node("dead", json!({"status": {"capacity": {GPU: "1"}, "conditions": silent}}));
+    let state = cluster([dead, gpu_node("live", 1)], [on("cheap", "dead", 1, 1), on("dear", "live", 1, 5)]);
+    let tolerant = wants(1, 10, json!({"tolerations": [{"operator": "Exists"}]}));
+    assert_eq!(victims(&run(&state, [pod("p", tolerant)])), ["dear"]);
+}

@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::cmp::{max, min};
 
-use crate::node::{NodeInfo, UNRELIABLE, Usage};
+use crate::node::{FAILED, NodeInfo, UNRELIABLE, Usage};
 use crate::pod::Shape;
 use crate::profile::{Plugin, Profile, ResourceName, Strategy};
 use crate::resources::Resources;
@@ -15,7 +15,9 @@ pub const FULL: i64 = 100_000;
 
 /// What the taint [`UNRELIABLE`] counts in [`Marks::taints`]: more than a node can have of others.
 const UNRELIABLE_MARK: i64 = 1 << 32;
-/// The points of `TaintToleration` for such a node. The other scores cannot make up for them.
+/// What it counts that a node cannot run Pods. An unreliable node is better than that.
+const FAILED_MARK: i64 = 2 * UNRELIABLE_MARK;
+/// The points of `TaintToleration` for each [`UNRELIABLE_MARK`]. The other scores cannot make up for them.
 const UNRELIABLE_POINTS: i64 = -1_000 * FULL;
 
 /// Bytes of images from which on `ImageLocality` gives points.
@@ -124,7 +126,7 @@ impl Scale {
     #[must_use]
     pub fn points(&self, marks: &Marks) -> [i64; Plugin::SCORES.len()] {
         let taints = if marks.taints >= UNRELIABLE_MARK {
-            UNRELIABLE_POINTS
+            marks.taints / UNRELIABLE_MARK * UNRELIABLE_POINTS
         } else if self.taints.1 <= 0 {
             FULL
         } else {
@@ -311,8 +313,12 @@ pub fn images(present: i64, containers: usize) -> i64 {
 /// preferences.
 #[must_use]
 pub fn liking(profile: &Profile, node: &NodeInfo, shape: &Shape) -> (i64, i64) {
-    let taints = node.soft_taints.iter().filter(|taint| !shape.tolerates(taint));
-    let taints = taints.map(|taint| if taint.key == UNRELIABLE { UNRELIABLE_MARK } else { 1 });
+    let taints = node.soft_taints.iter().filter(|taint| taint.key == FAILED || !shape.tolerates(taint));
+    let taints = taints.map(|taint| match taint.key.as_str() {
+        FAILED => FAILED_MARK,
+        UNRELIABLE => UNRELIABLE_MARK,
+        _ => 1,
+    });
     let preferred = shape.preferred_nodes.iter().chain(&profile.added_preferred);
     let preference = preferred.filter(|(_, term)| term.matches(&node.name, &node.labels));
     (taints.sum(), preference.map(|(weight, _)| i64::from(*weight)).sum())
