@@ -47,6 +47,7 @@ mod podgc;
 mod pods;
 mod policy_status;
 mod protection;
+mod replacement_backoff;
 mod replicaset;
 mod resource_claims;
 mod resourcequota;

@@ -4,7 +4,6 @@
 //! made for one node, by an affinity to the node's name; the scheduler puts it
 //! there when the node has room for it.
 
-mod failures;
 mod nodes;
 mod status;
 mod steps;
@@ -28,9 +27,9 @@ use crate::history::{self, HASH_LABEL, History, REVISIONS};
 use crate::indexes::{Indexes, Typed, decode};
 use crate::owners::{self, Claim};
 use crate::pods::Manager;
+use crate::replacement_backoff::ReplacementBackoff;
 use crate::{labels, patch, pods, template};
 
-use failures::Failures;
 use nodes::Fit;
 
 const SETS: &str = "daemonsets.apps";
@@ -44,13 +43,13 @@ static MANAGER: Manager = Manager { resource: SETS, api_version: "apps/v1", kind
 /// See the module's documentation.
 pub struct DaemonSetController {
     indexes: Arc<Indexes>,
-    failures: Failures,
+    backoff: ReplacementBackoff,
 }
 
 impl DaemonSetController {
     /// A controller that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { indexes, failures: Failures::default() }
+        Self { indexes, backoff: ReplacementBackoff::default() }
     }
 }
 
@@ -77,7 +76,13 @@ impl Controller for DaemonSetController {
             SETS => vec![key.object.clone()],
             "nodes" if !matters(event) => Vec::new(),
             "nodes" => snapshot.list(SETS, None).map(|record| record.key().object.clone()).collect(),
-            _ => MANAGER.concerned(event, snapshot, &self.indexes),
+            _ => {
+                self.backoff.observe_by_slot(event, MANAGER.kind, |record| {
+                    let pod = record.typed::<Pod>().ok()?;
+                    nodes::target(&pod).map(ToOwned::to_owned)
+                });
+                MANAGER.concerned(event, snapshot, &self.indexes)
+            }
         }
     }
 
@@ -158,7 +163,7 @@ struct Place {
 /// One look at one DaemonSet.
 struct Pass<'a> {
     context: &'a ReconcileContext,
-    failures: &'a Failures,
+    backoff: &'a ReplacementBackoff,
     set: &'a Typed<DaemonSet>,
     spec: &'a DaemonSetSpec,
     history: History,
@@ -213,7 +218,7 @@ impl<'a> Pass<'a> {
         }
         Self {
             context,
-            failures: &controller.failures,
+            backoff: &controller.backoff,
             set,
             spec,
             history,
@@ -228,8 +233,10 @@ impl<'a> Pass<'a> {
     fn run(mut self) -> Reconcile {
         let mut reconcile = Reconcile::default();
         let mut plan = self.manage();
+        plan.create.retain(|node| self.may_replace(node));
         if plan.is_empty() {
             plan = self.roll();
+            plan.create.retain(|node| self.may_replace(node));
         }
         self.carry_out(plan, &mut reconcile);
         let live = self.live.iter().map(String::as_str).collect();

@@ -47,20 +47,26 @@ impl Pass<'_> {
         plan
     }
 
+    /// Whether a node may get a new Pod now. If not, asks for a pass at the end of the pause.
+    pub fn may_replace(&mut self, node: &str) -> bool {
+        let Some(hold) = self.backoff.hold(&self.set.value.metadata, node, self.context.running_for) else {
+            return true;
+        };
+        self.look_again_in(hold.left);
+        false
+    }
+
     /// Puts a Pod that has ended on the list of those to delete, now or when
     /// it is time. False if it runs.
     fn remove_ended(&mut self, node: &str, pod: &Typed<Pod>, plan: &mut Plan) -> bool {
         let name = &pod.record.key().object;
         match pods::phase(&pod.value) {
             "Failed" => {
-                let key = format!("{}/{}/{node}", self.set.record.uid(), self.hash());
-                match self.failures.replace(key, self.context.running_for) {
-                    Err(pause) => self.look_again_in(pause),
-                    Ok(()) => {
-                        let text = format!("Found failed daemon pod {name} on node {node}, will try to kill it");
-                        self.notes.push(self.note(EventType::Warning, "FailedDaemonPod", text));
-                        plan.delete.push(pod.clone());
-                    }
+                // It stays during a pause, because it shows why it failed.
+                if self.may_replace(node) {
+                    let text = format!("Found failed daemon pod {name} on node {node}, will try to kill it");
+                    self.notes.push(self.note(EventType::Warning, "FailedDaemonPod", text));
+                    plan.delete.push(pod.clone());
                 }
                 true
             }

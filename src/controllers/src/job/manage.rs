@@ -48,9 +48,17 @@ impl Pass<'_> {
             return Step::Delete(victims);
         }
         let ending = if policy::replaces_only_failed(self.spec) { tally.terminating } else { 0 };
-        let missing = usize::try_from(wanted - ending - active as i32).unwrap_or(0).min(BURST);
+        let mut missing = usize::try_from(wanted - ending - active as i32).unwrap_or(0).min(BURST);
         if missing == 0 || namespace::is_terminating(&self.context.snapshot, &self.job.record.key().object.namespace) {
             return Step::None;
+        }
+        // The Job's own pauses are read from its failed Pods, so they miss those that were deleted.
+        if let Some(hold) = self.replacements.hold(&self.job.value.metadata, "", self.context.running_for) {
+            if missing <= hold.pods {
+                return Step::Wait(hold.left);
+            }
+            missing -= hold.pods;
+            self.look_again_in(hold.left);
         }
         let per_index = self.spec.backoff_limit_per_index.is_some();
         if !per_index {

@@ -33,6 +33,7 @@ use crate::clock::Timers;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::owners::{self, Claim};
 use crate::pods::{Manager, PodView};
+use crate::replacement_backoff::ReplacementBackoff;
 use crate::{labels, patch};
 
 pub use orphans::JobPodFinalizers;
@@ -52,12 +53,13 @@ static MANAGER: Manager = Manager { resource: JOBS, api_version: API_VERSION, ki
 pub struct JobController {
     timers: Timers,
     indexes: Arc<Indexes>,
+    replacements: ReplacementBackoff,
 }
 
 impl JobController {
     /// A controller that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { timers: Timers::default(), indexes }
+        Self { timers: Timers::default(), indexes, replacements: ReplacementBackoff::default() }
     }
 }
 
@@ -82,6 +84,7 @@ impl Controller for JobController {
         if &*event.record.key().resource == JOBS {
             return vec![event.record.key().object.clone()];
         }
+        self.replacements.observe(event, MANAGER.kind);
         MANAGER.concerned(event, snapshot, &self.indexes)
     }
 
@@ -96,6 +99,7 @@ impl Controller for JobController {
         let pass = Pass {
             context,
             timers: &self.timers,
+            replacements: &self.replacements,
             job: &job,
             spec,
             members: Vec::new(),
@@ -167,6 +171,7 @@ fn remove_finalizer(pod: &Typed<Pod>) -> Write {
 struct Pass<'a> {
     context: &'a ReconcileContext,
     timers: &'a Timers,
+    replacements: &'a ReplacementBackoff,
     job: &'a Typed<Job>,
     spec: &'a JobSpec,
     members: Vec<Member>,

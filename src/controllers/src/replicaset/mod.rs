@@ -7,7 +7,6 @@
 //! needs no cache of expectations: the snapshot of a pass contains everything
 //! that earlier passes wrote.
 
-mod backoff;
 mod rank;
 
 use std::sync::Arc;
@@ -26,6 +25,7 @@ use barque_runtime::{
 use crate::indexes::{Indexes, Typed, decode};
 use crate::owners::{self, Claim, controller_of};
 use crate::pods::Manager;
+use crate::replacement_backoff::ReplacementBackoff;
 use crate::{labels, namespace, patch, pods, template};
 
 pub use rank::least_useful_first;
@@ -78,17 +78,18 @@ static REPLICATION_CONTROLLER: Flavour = Flavour {
 pub struct ReplicaSetController {
     flavour: &'static Flavour,
     indexes: Arc<Indexes>,
+    backoff: ReplacementBackoff,
 }
 
 impl ReplicaSetController {
     /// A controller of ReplicaSets that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { flavour: &REPLICA_SET, indexes }
+        Self { flavour: &REPLICA_SET, indexes, backoff: ReplacementBackoff::default() }
     }
 
     /// A controller of ReplicationControllers.
     pub fn of_replication_controllers(indexes: Arc<Indexes>) -> Self {
-        Self { flavour: &REPLICATION_CONTROLLER, indexes }
+        Self { flavour: &REPLICATION_CONTROLLER, indexes, backoff: ReplacementBackoff::default() }
     }
 }
 
@@ -145,6 +146,7 @@ impl Controller for ReplicaSetController {
         if &*event.record.key().resource == self.flavour.manager.resource {
             return vec![event.record.key().object.clone()];
         }
+        self.backoff.observe(event, self.flavour.manager.kind);
         self.flavour.manager.concerned(event, snapshot, &self.indexes)
     }
 
@@ -153,7 +155,7 @@ impl Controller for ReplicaSetController {
             return Reconcile::done();
         };
         let Some(set) = (self.flavour.view)(Arc::clone(record)) else { return Reconcile::done() };
-        Pass { context, flavour: self.flavour, indexes: &self.indexes, set }.run()
+        Pass { context, flavour: self.flavour, indexes: &self.indexes, backoff: &self.backoff, set }.run()
     }
 }
 
@@ -175,6 +177,7 @@ struct Pass<'a> {
     context: &'a ReconcileContext,
     flavour: &'static Flavour,
     indexes: &'a Indexes,
+    backoff: &'a ReplacementBackoff,
     set: Typed<ReplicaSet>,
 }
 
@@ -182,7 +185,6 @@ struct Pass<'a> {
 #[derive(Default)]
 struct Claimed {
     active: Vec<Typed<Outline>>,
-    failed: Vec<Typed<Outline>>,
     terminating: usize,
     writes: Vec<Write>,
 }
@@ -207,9 +209,11 @@ impl Pass<'_> {
         if self.set.value.metadata.deletion_timestamp.is_none() {
             let have = claimed.active.len();
             if have < wanted {
-                delay = backoff::remaining(&claimed.failed, wanted - have, self.context.now);
-                if delay.is_none() {
-                    self.create(&mut reconcile, (wanted - have).min(BURST), &status);
+                let hold = self.backoff.hold(&self.set.value.metadata, "", self.context.running_for);
+                delay = hold.map(|hold| hold.left);
+                let due = (wanted - have).saturating_sub(hold.map_or(0, |hold| hold.pods));
+                if due > 0 {
+                    self.create(&mut reconcile, due.min(BURST), &status);
                 }
             } else if have > wanted {
                 self.delete(&mut reconcile, &claimed.active, (have - wanted).min(BURST), &status);
@@ -251,9 +255,6 @@ impl Pass<'_> {
             if !pods::is_active(&pod.value) {
                 let ours = selected && controller_of(theirs).is_some_and(|owner| owner.uid == uid);
                 claimed.terminating += usize::from(ours && pods::is_terminating(&pod.value));
-                if ours && pod.value.phase == "Failed" {
-                    claimed.failed.push(pod);
-                }
                 continue;
             }
             match owners::claim(metadata, theirs, selected) {

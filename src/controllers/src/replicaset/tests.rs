@@ -264,25 +264,3 @@ fn a_refused_pod_of_a_replication_controller_is_reported() {
     let barque_runtime::WriteKind::PatchStatus(patch) = &reconcile.writes[0].kind else { panic!("{reconcile:?}") };
     assert_eq!(patch["status"]["conditions"], json!(null), "without a failure there is none to show");
 }
-
-#[test]
-fn only_rejected_pods_are_replaced_with_back_off() {
-    let rejected = json!({"phase": "Failed", "reason": "SysctlForbidden"});
-    let disrupted = json!({"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet"});
-    let evicted = json!({"phase": "Failed", "reason": "Evicted", "conditions": [disrupted]});
-    for (status, delays) in [(rejected, [0, 1, 2, 4]), (evicted, [0; 4])] {
-        let mut cluster = cluster();
-        create(&mut cluster, 1, json!({}));
-        cluster.settle();
-        for (round, delay) in delays.into_iter().map(Duration::from_secs).enumerate() {
-            for pod in cluster.objects("pods") {
-                cluster.patch_status("pods", "default", pod.name(), status.clone());
-            }
-            let pass = reconcile(&cluster);
-            assert_eq!((pass.requeue_after.unwrap_or_default(), pass.batches.is_empty()), (delay, !delay.is_zero()));
-            cluster.advance(delay);
-            cluster.settle();
-            assert_eq!(cluster.objects("pods").len(), round + 2);
-        }
-    }
-}

@@ -25,6 +25,7 @@ use crate::history::{self, History, REVISIONS};
 use crate::indexes::{Indexes, Typed, decode};
 use crate::owners::{self, Claim};
 use crate::pods::Manager;
+use crate::replacement_backoff::ReplacementBackoff;
 use crate::{labels, patch};
 
 const SETS: &str = "statefulsets.apps";
@@ -37,12 +38,13 @@ static MANAGER: Manager = Manager { resource: SETS, api_version: "apps/v1", kind
 /// See the module's documentation.
 pub struct StatefulSetController {
     indexes: Arc<Indexes>,
+    backoff: ReplacementBackoff,
 }
 
 impl StatefulSetController {
     /// A controller that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { indexes }
+        Self { indexes, backoff: ReplacementBackoff::default() }
     }
 }
 
@@ -70,7 +72,10 @@ impl Controller for StatefulSetController {
             // Only the end of a claim lets something go on.
             CLAIMS if event.kind == EventKind::Deleted => claims::sets_of_claim(&key.object, snapshot),
             CLAIMS => Vec::new(),
-            _ => MANAGER.concerned(event, snapshot, &self.indexes),
+            _ => {
+                self.backoff.observe_by_slot(event, MANAGER.kind, |record| Some(record.key().object.name.to_string()));
+                MANAGER.concerned(event, snapshot, &self.indexes)
+            }
         }
     }
 
@@ -87,7 +92,7 @@ impl Controller for StatefulSetController {
             // The next pass sees what became of them.
             return Reconcile { batches: vec![Batch::of(writes)], ..Reconcile::default() };
         }
-        Pass::begin(context, &self.indexes, &set, spec, pods).run()
+        Pass::begin(context, self, &set, spec, pods).run()
     }
 }
 
@@ -130,6 +135,7 @@ fn reference(set: &Typed<StatefulSet>) -> OwnerReference {
 /// One look at one StatefulSet.
 struct Pass<'a> {
     context: &'a ReconcileContext,
+    backoff: &'a ReplacementBackoff,
     set: &'a Typed<StatefulSet>,
     spec: &'a StatefulSetSpec,
     history: History,
@@ -145,7 +151,7 @@ struct Pass<'a> {
 impl<'a> Pass<'a> {
     fn begin(
         context: &'a ReconcileContext,
-        indexes: &Indexes,
+        controller: &'a StatefulSetController,
         set: &'a Typed<StatefulSet>,
         spec: &'a StatefulSetSpec,
         pods: Vec<Typed<Pod>>,
@@ -153,7 +159,7 @@ impl<'a> Pass<'a> {
         let name = &set.record.key().object;
         let uid = set.record.uid();
         let status = set.value.status.as_ref();
-        let existing = indexes.revisions_managed_by(context, uid);
+        let existing = controller.indexes.revisions_managed_by(context, uid);
         let owner = history::Owner {
             record: &set.record,
             reference: reference(set),
@@ -178,7 +184,8 @@ impl<'a> Pass<'a> {
         }
         condemned.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         let condemned = condemned.into_iter().map(|(_, pod)| pod).collect();
-        Self { context, set, spec, history, current, replicas, condemned, reconcile: Reconcile::default() }
+        let backoff = &controller.backoff;
+        Self { context, backoff, set, spec, history, current, replicas, condemned, reconcile: Reconcile::default() }
     }
 
     fn run(mut self) -> Reconcile {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use barque_api::stuck::is_rejected_by_node;
 use barque_api::{Reason, StatusError};
 use barque_runtime::{Aftermath, Batch, EventNote, EventType, OnFailure, Planned, WriteKind};
 use serde_json::json;
@@ -13,13 +12,10 @@ use serde_json::json;
 use super::{Pass, identity};
 use crate::deployment::scaled;
 use crate::indexes::Typed;
-use crate::{clock, namespace, patch, pods};
+use crate::{namespace, patch, pods};
 
 /// Pause between looks at a name that somebody else's Pod has.
 const TAKEN_PAUSE: Duration = Duration::from_secs(5);
-/// The age at which a Pod that its node rejected is replaced. It does not grow: each Pod is
-/// deleted before the next, which leaves no failures to count.
-const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 
 impl Pass<'_> {
     /// Makes what is missing among the Pods that are to be, and mends what is
@@ -33,7 +29,7 @@ impl Pass<'_> {
             let Some(pod) = self.replicas[at].clone() else {
                 if self.is_name_taken(ordinal) {
                     self.requeue_within(TAKEN_PAUSE);
-                } else if !ends && !self.has_stale_claim(ordinal) {
+                } else if !ends && !self.has_stale_claim(ordinal) && self.may_replace(ordinal) {
                     missing.push(ordinal);
                 }
                 if ordered {
@@ -43,7 +39,7 @@ impl Pass<'_> {
                 continue;
             };
             if pods::is_terminal(&pod.value) {
-                if pod.value.metadata.deletion_timestamp.is_none() {
+                if pod.value.metadata.deletion_timestamp.is_none() && self.may_replace(ordinal) {
                     self.recreate(&pod);
                 }
                 if ordered {
@@ -73,6 +69,16 @@ impl Pass<'_> {
         self.reconcile.requeue_after = Some(self.reconcile.requeue_after.unwrap_or(pause).min(pause));
     }
 
+    /// Whether an ordinal may get a new Pod now. If not, asks for a pass at the end of the pause.
+    fn may_replace(&mut self, ordinal: i32) -> bool {
+        let name = self.pod_name(ordinal);
+        let Some(hold) = self.backoff.hold(&self.set.value.metadata, &name, self.context.running_for) else {
+            return true;
+        };
+        self.requeue_within(hold.left);
+        false
+    }
+
     /// Whether somebody else's Pod has the name of a Pod that is to be.
     fn is_name_taken(&self, ordinal: i32) -> bool {
         self.context.snapshot.find("pods", self.namespace(), &self.pod_name(ordinal)).is_some()
@@ -80,15 +86,6 @@ impl Pass<'_> {
 
     /// A Pod that has ended, however it ended, makes room for a new one.
     fn recreate(&mut self, pod: &Typed<Pod>) {
-        if is_rejected_by_node(pod.record.object())
-            && let Some(created) = &pod.value.metadata.creation_timestamp
-        {
-            let left = clock::pause_left(self.context.now, created.0, REJECTED_PAUSE);
-            if !left.is_zero() {
-                self.requeue_within(left);
-                return;
-            }
-        }
         let (failed, name) = (pods::phase(&pod.value) == "Failed", &pod.record.key().object);
         let (kind, reason, what) = if failed {
             (EventType::Warning, "RecreatingFailedPod", "failed")

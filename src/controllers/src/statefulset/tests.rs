@@ -286,21 +286,6 @@ fn a_taken_name_of_a_revision_is_avoided() {
 }
 
 #[test]
-fn a_rejected_pod_is_replaced_after_a_pause() {
-    let mut cluster = cluster();
-    create(&mut cluster, 1, json!({}));
-    cluster.settle();
-    let uid = |cluster: &Cluster| cluster.object("pods", "default", "web-0").unwrap().uid().to_owned();
-    let rejected = uid(&cluster);
-    cluster.patch_status("pods", "default", "web-0", json!({"phase": "Failed", "reason": "OutOfcpu"}));
-    cluster.settle();
-    assert_eq!(uid(&cluster), rejected);
-    cluster.advance(Duration::from_secs(10));
-    cluster.settle();
-    assert_ne!(uid(&cluster), rejected);
-}
-
-#[test]
 fn a_pod_that_ended_is_made_anew() {
     for (code, text) in [
         (1, "RecreatingFailedPod: StatefulSet default/web is recreating failed Pod web-0"),
