@@ -25,6 +25,7 @@ pub type Version = (u32, u32);
 pub const OLDEST: Version = (0, 3);
 const UP_TO_0_3: Range<Version> = (0, 0)..(0, 4);
 const UP_TO_0_4: Range<Version> = (0, 0)..(0, 5);
+const UP_TO_0_5: Range<Version> = (0, 0)..(0, 6);
 const ONLY_0_4: Range<Version> = (0, 4)..(0, 5);
 
 const WORKLOADS: &[&str] = &[
@@ -434,6 +435,23 @@ pub const CHANGES: &[Change] = &[
         }),
         effect: "These Ceph volumes return the space of deleted files to their pool.",
         remedy: "to keep that space allocated, add nodiscard to a volume's mountOptions",
+    },
+    Change {
+        code: "PinnedPodsWait",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A Pod that no other node could take stays on a dead node until its toleration ends.",
+        remedy: "to evict one sooner, give it a shorter toleration for node.kubernetes.io/unreachable",
+    },
+    Change {
+        code: "ReplacementBackoff",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A workload whose new Pods keep being rejected, evicted or preempted within a minute \
+                 waits up to 5 minutes before it replaces them.",
+        remedy: "to end the wait after a repair, restart the workload",
     },
 ];
 
