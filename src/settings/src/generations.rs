@@ -283,6 +283,15 @@ impl Feature {
 mod tests {
     use super::*;
 
+    /// Clusters would lose a generation that gained a row, and masters that know it would refuse a further option.
+    #[test]
+    fn released_generations_gain_nothing() {
+        let released = [(0, 0), (5, 0), (6, 0), (3, 0), (7, 8), (4, 4)];
+        for (generation, sizes) in GENERATIONS.iter().zip(released) {
+            assert_eq!((generation.rows.len(), generation.options.len()), sizes, "generation {}", generation.number);
+        }
+    }
+
     #[test]
     fn a_default_that_no_file_records_is_a_setting_which_keeps_older_masters_out() {
         assert!(GENERATIONS.iter().map(|it| it.number).eq(1..=LATEST));
