@@ -82,7 +82,13 @@ fn the_journal_of_a_running_agent_loads() {
         for name in ["state.json", "state.journal", "state.secret"] {
             fs::copy(fixture.join(name), dir.path().join("agent").join(name)).unwrap();
         }
-        StateFile::new(dir.path(), "state").unwrap().load().unwrap()
+        let file = StateFile::new(dir.path(), "state").unwrap();
+        let state = file.load().unwrap();
+        // A replay that stops early reports no error.
+        let journal = fs::read_to_string(fixture.join("state.journal")).unwrap();
+        let last = journal.lines().rev().find_map(|line| file.key().decrypt(line)).unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&last).unwrap()["version"], state.version);
+        state
     };
     // It ends with a status, a removal, and a torn record.
     let state = load(&data.join("agent-journal"));
@@ -93,7 +99,10 @@ fn the_journal_of_a_running_agent_loads() {
     assert_eq!(pod["status"], json!({"phase": "Running"}));
 
     let releases = fs::read_dir(data.join("releases")).unwrap();
-    for fixture in releases.map(|release| release.unwrap().path().join("agent-journal")).filter(|it| it.exists()) {
+    let all = releases.map(|release| release.unwrap().path().join("agent-journal"));
+    let fixtures: Vec<_> = all.filter(|dir| dir.exists()).collect();
+    assert!(!fixtures.is_empty(), "no release has a journal");
+    for fixture in fixtures {
         assert!(load(&fixture).pods().next().is_some(), "{}", fixture.display());
     }
 }

@@ -133,6 +133,9 @@ mod tests {
             assert_eq!(metadata.created.as_deref(), Some(id));
             let epoch: u32 = annotations["barque.dev/rbd-epoch"].as_str().unwrap().parse().unwrap();
             assert_eq!(metadata.owner.unwrap().epoch, epoch);
+            // 0.4.0 records no claim, and one that cannot be decoded is taken for none.
+            let stored = entries.get(CLAIM).map(|text| serde_json::from_str::<serde_json::Value>(text).unwrap());
+            assert_eq!(metadata.claim.map(|claim| serde_json::to_value(claim).unwrap()), stored);
         }
     }
 }

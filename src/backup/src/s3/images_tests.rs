@@ -1,9 +1,12 @@
-//! Sealed streams against a bucket in memory, corruption, and their frozen fixture.
+//! Sealed streams against a bucket in memory, corruption, and their frozen fixtures.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use barque_images::cached::Cached;
+use barque_images::shipped::Contents;
 use barque_settings::S3Config;
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -39,19 +42,37 @@ async fn serve(listener: TcpListener, objects: Objects) {
     }
 }
 
-async fn store(objects: &Objects, keys: Vec<RecoveryKey>) -> ImageStore {
+async fn bucket(objects: &Objects, prefix: &str) -> Bucket {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let credentials = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(credentials.path(), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n").unwrap();
     let config = S3Config {
         endpoint: format!("http://{}", listener.local_addr().unwrap()),
         bucket: "backups".to_owned(),
-        prefix: "p".to_owned(),
+        prefix: prefix.to_owned(),
         credentials_file: Some(credentials.path().to_owned()),
         ..S3Config::default()
     };
     tokio::spawn(serve(listener, Arc::clone(objects)));
-    ImageStore::new(Bucket::open(&config).unwrap(), "c", keys)
+    Bucket::open(&config).unwrap()
+}
+
+async fn store(objects: &Objects, keys: Vec<RecoveryKey>) -> ImageStore {
+    ImageStore::new(bucket(objects, "p").await, "c", keys)
+}
+
+fn read_json(file: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
+}
+
+/// A fixture's objects, which are in base64.
+fn decode(recorded: &Value) -> Objects {
+    let mut objects = BTreeMap::new();
+    for (key, text) in recorded.as_object().unwrap() {
+        let sealed = base64::Engine::decode(&base64::engine::general_purpose::STANDARD, text.as_str().unwrap());
+        objects.insert(key.clone(), sealed.unwrap());
+    }
+    Arc::new(Mutex::new(objects))
 }
 
 #[tokio::test]
@@ -120,16 +141,44 @@ fn an_object_opens_only_unchanged_and_in_its_place() {
 async fn the_fixture_opens() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data");
     let key = RecoveryKey::load(data.join("backup-format-2/recovery.key").to_str().unwrap()).unwrap();
-    let recorded = std::fs::read(data.join("image-stream-1/objects.json")).unwrap();
-    let objects = Objects::default();
-    for (key, text) in serde_json::from_slice::<BTreeMap<String, String>>(&recorded).unwrap() {
-        let sealed = base64::Engine::decode(&base64::engine::general_purpose::STANDARD, text).unwrap();
-        objects.lock().await.insert(key, sealed);
-    }
+    let objects = decode(&read_json(&data.join("image-stream-1/objects.json")));
     let store = store(&objects, vec![key]).await;
     let stream = store.find(&[3], "shop/example").await.unwrap().unwrap();
     assert_eq!(stream.parts(), Some(2));
     assert_eq!(store.part(&stream, 0).await.unwrap(), "the first part");
     assert_eq!(store.part(&stream, 1).await.unwrap(), "the second part");
     assert_eq!(store.note(&stream).await.unwrap(), "the note");
+}
+
+/// See `docs/internals/packaging.md`.
+#[tokio::test]
+async fn the_images_that_releases_saved_open() {
+    let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases")).unwrap();
+    let all = releases.map(|release| release.unwrap().path().join("applications"));
+    let dirs: Vec<_> = all.filter(|dir| dir.join("bucket-images.json").exists()).collect();
+    assert!(!dirs.is_empty(), "no release has images in the bucket");
+    for dir in dirs {
+        let (saved, records) = (read_json(&dir.join("bucket-images.json")), read_json(&dir.join("records.json")));
+        let key = RecoveryKey::load(dir.join("recovery.key").to_str().unwrap()).unwrap();
+        let objects = decode(&saved["objects"]);
+        let store = ImageStore::new(bucket(&objects, "").await, saved["clusterId"].as_str().unwrap(), vec![key]);
+
+        let image = &records["shippedimages.barque"][0]["value"];
+        let contents: Contents = serde_json::from_value(image["sent"]["contents"].clone()).unwrap();
+        for file in contents.files().into_keys() {
+            let stream = store.find(&[0], &format!("default/{file}")).await.unwrap().unwrap();
+            assert_eq!(stream.parts(), Some(1));
+            let content = store.part(&stream, 0).await.unwrap();
+            assert_eq!(hex::encode(digest(&SHA256, &content).as_ref()), file.as_str());
+        }
+
+        let (_, pinned) = saved["pin"].as_str().unwrap().split_once('@').unwrap();
+        let stream = store.find(&[0], &format!("docker.io/library/tool@{pinned}")).await.unwrap().unwrap();
+        let archive = store.part(&stream, 0).await.unwrap();
+        assert!(String::from_utf8_lossy(&archive).contains("manifest.json"));
+        let note = store.note(&stream).await.unwrap();
+        let copy: Cached = serde_json::from_slice(&note).unwrap();
+        assert_eq!((copy.digest.as_str(), copy.is_local), (pinned, true));
+        assert!(copy.allows(&[], true), "{copy:?}");
+    }
 }

@@ -85,6 +85,19 @@ mod tests {
     }
 
     #[test]
+    fn the_ticket_that_a_release_stored_overtakes_earlier_ones() {
+        let mut clusters = crate::released::clusters();
+        clusters.retain(|(_, snapshot)| ORDER.records(snapshot).next().is_some());
+        assert!(!clusters.is_empty(), "no release has tickets");
+        for (_, snapshot) in clusters {
+            assert!(crate::released::values(&ORDER, &snapshot)[0].revision > 0);
+            let tickets = ORDER.all(&snapshot).unwrap();
+            let namespace_uid = tickets[0].0.strip_suffix(".shop").unwrap();
+            assert!(turn(&snapshot, namespace_uid, "shop", "0-0".parse().unwrap()).unwrap().put.is_none());
+        }
+    }
+
+    #[test]
     fn the_revision_counts_before_the_clock() {
         let [earlier, later] = ["7-900", "8-100"].map(|text| text.parse::<Ticket>().unwrap());
         assert!(earlier < later);

@@ -343,6 +343,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_revisions_of_releases_are_read_with_their_details() {
+        let mut detailed = 0;
+        for (_, snapshot) in crate::released::clusters() {
+            let revisions = crate::released::values(&DETAILED, &snapshot);
+            detailed += revisions.iter().filter(|revision| revision.details.is_some()).count();
+        }
+        assert!(detailed > 0, "no release has stored details");
+    }
+
+    #[test]
     fn the_message_counts_only_where_no_details_are_stored() {
         let (release, mut snapshot) =
             (Release { message: "removal".to_owned(), ..Release::default() }, Snapshot::default());
