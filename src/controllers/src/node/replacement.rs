@@ -82,7 +82,7 @@ fn was_bound_after(pod: &Pod, node: &Node, failure: NodeFailure, now: Timestamp)
 }
 
 /// Whether a controller would replace the Pod at once, and its author chose no time for the taint.
-fn is_replaceable(pod: &Pod, taint: &Taint, snapshot: &Snapshot) -> bool {
+pub(super) fn is_replaceable(pod: &Pod, taint: &Taint, snapshot: &Snapshot) -> bool {
     let spec = template(pod, snapshot).and_then(|template| template.spec);
     // Only the template tells a toleration of 300 s that was chosen from the default.
     patience(pod, taint) == Patience::For(DEFAULT_TOLERATION)
@@ -182,7 +182,7 @@ fn job(pod: &Pod, snapshot: &Snapshot) -> Option<Typed<Job>> {
 
 /// `None` for other owners. A StatefulSet waits until its Pod is known to have
 /// stopped, and a Pod without an owner would be lost to a mere reboot.
-fn template(pod: &Pod, snapshot: &Snapshot) -> Option<PodTemplateSpec> {
+pub(super) fn template(pod: &Pod, snapshot: &Snapshot) -> Option<PodTemplateSpec> {
     if let Some(set) = owner(pod, "ReplicaSet", "replicasets.apps", snapshot) {
         decode::<ReplicaSet>(set)?.value.spec.clone()?.template
     } else if let Some(controller) = owner(pod, "ReplicationController", "replicationcontrollers", snapshot) {

@@ -73,9 +73,15 @@ impl ReplacementBackoff {
     /// As [`Self::observe`], for workloads with several slots.
     pub fn observe_by_slot(&self, event: &Event, kind: &str, slot_of: impl FnOnce(&Record) -> Option<String>) {
         let Some(pod) = Outline::of(&event.record) else { return };
-        let Some(owner) = controller_of(&pod.metadata).filter(|owner| owner.kind == kind) else { return };
+        let before = event.previous.as_deref().and_then(Outline::of);
+        let owner = controller_of(&pod.metadata).or_else(|| controller_of(&before.as_ref()?.metadata));
+        let Some(owner) = owner.filter(|owner| owner.kind == kind) else { return };
         let is_new = event.kind == EventKind::Added;
-        let counts = if is_new { !self.0.lock().by_slot.is_empty() } else { is_early_loss(event, &pod, kind) };
+        let counts = if is_new {
+            !self.0.lock().by_slot.is_empty()
+        } else {
+            before.as_deref().is_some_and(is_staying) && is_early_loss(event, &pod, kind)
+        };
         if !counts {
             return;
         }
@@ -124,16 +130,21 @@ impl ReplacementBackoff {
 /// Whether this change is the one by which the cluster takes a young Pod away.
 fn is_early_loss(event: &Event, pod: &Outline, kind: &str) -> bool {
     // A Job has pauses of its own for Pods that fail.
-    let is_lost = is_disrupted(pod) || (pod.phase == "Failed" && kind != "Job");
-    let was_staying = |before: &Outline| pods::is_active(before) && !is_disrupted(before);
+    let has_failed = pod.phase == "Failed" && kind != "Job";
+    // An owner releases each new Pod at once if admission changes the labels that it selects.
+    let is_released = controller_of(&pod.metadata).is_none();
+    let is_lost = has_failed || is_released || is_disrupted(pod);
     // A Pod that served until its node fell silent has shown that its replacement can work.
     let died_with_node =
         pods::condition(pod, "Ready").is_some_and(|ready| ready.reason.as_deref() == Some("NodeNotReady"));
     is_lost
         && !died_with_node
-        && event.previous.as_deref().and_then(Outline::of).as_deref().is_some_and(was_staying)
         // A rejection is dated by the node's clock, which may be wrong.
         && (lifetime(pod) < STABLE_AFTER || is_rejected_by_node(event.record.object()))
+}
+
+fn is_staying(pod: &Outline) -> bool {
+    pods::is_active(pod) && !is_disrupted(pod)
 }
 
 /// Whether the cluster is about to remove the Pod. The Eviction API is how people drain nodes.

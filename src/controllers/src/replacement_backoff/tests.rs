@@ -130,6 +130,24 @@ fn replacements_that_are_lost_at_once_back_off_whatever_takes_them() {
     }
 }
 
+/// Keeps out Pods without end under a webhook that changes the labels by which their owner selects them.
+#[test]
+fn replacements_that_their_owner_releases_back_off() {
+    for resource in [REPLICA_SETS, "replicationcontrollers", "daemonsets.apps"] {
+        let mut cluster = running(resource, 1);
+        for _ in 0..10 {
+            for pod in active(&cluster) {
+                cluster.patch("pods", "default", pod.name(), json!({"metadata": {"labels": {"app": "other"}}}));
+            }
+            cluster.settle();
+        }
+        assert_eq!(active(&cluster).len(), 2, "{resource}");
+        cluster.advance(Duration::from_secs(1));
+        cluster.settle();
+        assert_eq!(active(&cluster).len(), 3, "{resource}");
+    }
+}
+
 #[test]
 fn ordinary_replacements_never_wait() {
     for (fate, age) in [
