@@ -41,8 +41,9 @@ use crate::peers::wire::{Connected, Wire, WireError, Wiring};
 
 /// Largest message in either direction, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 96 << 20;
-/// Interval and timeout of pings on the data connection, where they queue behind entries.
-const DATA_PING: Duration = Duration::from_secs(5);
+/// Interval and timeout of pings on the data connection, where they queue behind entries. The peer's own
+/// are 5 s, and this end must notice a stall first: a connection that the peer closes is simply opened again.
+const DATA_PING: Duration = Duration::from_secs(4);
 /// For a ping on a connection for a snapshot, whose loss is costly.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delays between attempts to connect.

@@ -94,6 +94,8 @@ impl Placer {
         info!(transferee = %to, %reason, "transferring leadership");
         match core.resign(vec![to], reason, TRANSFER_TIMEOUT).await {
             Ok(leads) => info!(transferee = %leads, "transferred leadership"),
+            // It has seen a later term, but the new leader cannot call it.
+            Err(_) if core.leadership.borrow().leader != Some(core.id) => info!(transferee = %to, "gave up leadership"),
             Err(error) => warn!(transferee = %to, %error, "leadership transfer failed"),
         }
     }

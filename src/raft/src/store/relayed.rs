@@ -60,10 +60,9 @@ impl Report {
 pub(crate) struct Relayed(Mutex<BTreeMap<MasterId, (MasterId, Report)>>);
 
 impl Relayed {
-    /// Replaces what a peer passed on before: it omits a member that it has lost too.
-    fn replace(&self, relay: MasterId, reports: impl Iterator<Item = Report>) {
+    fn add(&self, relay: MasterId, reports: impl Iterator<Item = Report>) {
         let mut known = self.0.lock();
-        known.retain(|_, (from, report)| *from != relay && report.at.elapsed() < FRESH);
+        known.retain(|_, (_, report)| report.at.elapsed() < FRESH);
         for report in reports {
             if known.get(&report.description.id).is_none_or(|(_, other)| other.at <= report.at) {
                 known.insert(report.description.id, (relay, report));
@@ -71,9 +70,9 @@ impl Relayed {
         }
     }
 
-    /// The member has responded itself.
-    pub fn forget(&self, member: MasterId) {
-        self.0.lock().remove(&member);
+    /// A peer's response replaces what was known of it, and what it passed on: it omits a member that it has lost too.
+    pub fn forget(&self, peer: MasterId) {
+        self.0.lock().retain(|member, (relay, _)| *member != peer && *relay != peer);
     }
 
     pub fn get(&self, member: MasterId) -> Option<Report> {
@@ -111,7 +110,7 @@ impl Core {
         let gossip = bytes.and_then(|bytes| MemberGossip::decode(bytes).ok()).unwrap_or_default();
         let now = Instant::now();
         let reports = gossip.descriptions.into_iter().filter_map(|relayed| Report::decode(relayed, now));
-        self.relayed.replace(sender, reports.filter(|report| self.links.get(report.description.id).is_some()));
+        self.relayed.add(sender, reports.filter(|report| self.links.get(report.description.id).is_some()));
         gossip.wanted
     }
 
@@ -155,14 +154,15 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_report_counts_until_its_relay_omits_it() {
+    fn the_newest_report_counts_until_its_relay_responds_again() {
         let (relayed, member) = (Relayed::default(), MasterId(3));
         let newer = report(3, Instant::now() + Duration::from_hours(1));
-        relayed.replace(MasterId(1), [newer.clone()].into_iter());
-        relayed.replace(MasterId(2), [report(3, Instant::now())].into_iter());
-        relayed.replace(MasterId(2), std::iter::empty());
+        relayed.add(MasterId(1), [newer.clone()].into_iter());
+        relayed.add(MasterId(2), [report(3, Instant::now())].into_iter());
+        relayed.forget(MasterId(2));
+        relayed.add(MasterId(1), std::iter::empty());
         assert_eq!(relayed.get(member), Some(newer));
-        relayed.replace(MasterId(1), std::iter::empty());
+        relayed.forget(MasterId(1));
         assert_eq!(relayed.get(member), None);
     }
 }

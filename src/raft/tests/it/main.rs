@@ -12,6 +12,7 @@ mod features;
 mod group;
 mod handover;
 mod latency;
+mod links;
 mod members;
 mod partition;
 mod port;
