@@ -37,9 +37,9 @@ const REFUSED_DELAY: Duration = Duration::from_secs(3);
 const LASTING: Duration = Duration::from_secs(2);
 /// A node tries a relay only after so long without a session: most elections are over sooner.
 const RELAY_AFTER: Duration = Duration::from_secs(1);
-/// So long after a leader has fallen silent, its link is suspect if another master still follows it...
+/// So long after a leader has fallen silent, its link is suspect...
 const SUSPECT_FOR: Duration = Duration::from_secs(3);
-/// ...and that master is asked to relay unless the leader accepts a connection within this time.
+/// ...and it has only this time to accept a connection. Then another master is asked, or relays the session.
 const SUSPECT_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Between two warnings about failed TLS handshakes.
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
@@ -199,9 +199,7 @@ impl Session {
         let address = &*self.masters.pick();
         // Simulated nodes that crowd a new leader would only add to its load.
         let relay = redirect.filter(|(_, leader)| !self.quiet && leader == address).map(|(relay, _)| relay);
-        let is_suspect = relay.is_some()
-            && past.silent_leader.as_deref() == Some(address)
-            && past.cut_off_since.elapsed() < SUSPECT_FOR;
+        let is_suspect = past.silent_leader.as_deref() == Some(address) && past.cut_off_since.elapsed() < SUSPECT_FOR;
         let lease = if is_suspect {
             self.masters.lease_within(address, SUSPECT_CONNECT_TIMEOUT)
         } else {
