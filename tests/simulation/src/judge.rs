@@ -34,6 +34,7 @@ struct Seen {
     applied: BTreeMap<u64, (u64, u64, u64)>,
     /// Who leads in each term.
     leaders: BTreeMap<u64, String>,
+    witness: Option<u64>,
     violations: Vec<Violation>,
     hash: DefaultHasher,
     lines: VecDeque<String>,
@@ -52,6 +53,11 @@ impl Judge {
     pub fn new(trace: Option<File>) -> Self {
         let seen = Seen { file: trace.map(BufWriter::new), ..Seen::default() };
         Self { begun: Instant::now(), seen: Arc::new(Mutex::new(seen)) }
+    }
+
+    /// Names the member that has no state to compare.
+    pub fn set_witness(&self, witness: Option<u64>) {
+        self.seen.lock().witness = witness;
     }
 
     /// Nanoseconds since the beginning.
@@ -146,6 +152,10 @@ impl Seen {
     /// State machine safety: what is applied once at an index is applied there
     /// by everybody, and leads to the same state.
     fn applied(&mut self, master: u64, index: u64, term: u64, digest: u64, revision: u64) {
+        // It keeps no objects. Its log is checked like any other.
+        if self.witness == Some(master) {
+            return;
+        }
         let now = (term, digest, revision);
         let first = *self.applied.entry(index).or_insert(now);
         if first != now {

@@ -57,6 +57,7 @@ impl Harness {
     pub async fn start(topology: Topology, seed: u64, disk: &Disk, judge: Judge) -> Self {
         let masters = topology.size() as u64;
         let witness = (topology == Topology::Witness).then_some(masters);
+        judge.set_witness(witness);
         let spares = u64::from(topology == Topology::OneAndSpare);
         let plan = Plan { witness, spares, ..Plan::draw(seed, masters, 0, Mode::Safety) };
         let cluster = Cluster::found(disk, judge.clone(), &plan).await;
