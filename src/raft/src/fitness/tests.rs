@@ -61,7 +61,7 @@ fn a_cut_link_is_told_from_a_dead_member() {
 fn a_link_counts_only_if_it_works_both_ways() {
     let closed_port = survey("fff", &[(2, 1), (3, 1)]);
     let calls = closed_port.blocked_calls().into_iter().map(|(from, to)| (from.id.0, to.id.0));
-    assert_eq!(Vec::from_iter(calls), [(2, 1), (3, 1)]);
+    assert_eq!(calls.collect::<Vec<_>>(), [(2, 1), (3, 1)]);
     assert_eq!([1, 2, 3].map(|id| closed_port.linked_voters(MasterId(id)).count()), [1, 2, 2]);
 }
 

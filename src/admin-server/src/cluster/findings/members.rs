@@ -56,7 +56,7 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
         add(
             ("MasterLinkDown", Warning, &format!("{a} {b}")),
             format!("the link between {a} and {b} is down"),
-            &format!("allow TCP {}; run `barque doctor` on both machines", Vec::from_iter(calls).join(", and ")),
+            &format!("allow TCP {}; run `barque doctor` on both machines", calls.collect::<Vec<_>>().join(", and ")),
         );
     }
     let has_quorum = reachable >= needed && status.leader.is_some();
