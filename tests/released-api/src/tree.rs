@@ -50,8 +50,8 @@ pub struct Tree {
     pub crates: BTreeMap<String, ModuleId>,
     pub items: Vec<(ModuleId, Item)>,
     modules: Vec<Module>,
-    /// With the name of their crate.
-    macros: BTreeMap<String, (Ident, TokenStream)>,
+    /// By name and module, with the name of their crate.
+    macros: BTreeMap<String, BTreeMap<ModuleId, (Ident, TokenStream)>>,
     calls: Vec<(ModuleId, ItemMacro)>,
 }
 
@@ -141,7 +141,9 @@ impl Tree {
     fn take_calls(&mut self) -> Vec<(ModuleId, Call)> {
         let with_rules = |(module, call): (ModuleId, ItemMacro)| {
             let name = call.mac.path.segments.last().unwrap().ident.to_string();
-            let (home, rules) = self.macros.get(&name).unwrap_or_else(|| panic!("cannot expand {name}!")).clone();
+            let named = self.macros.get(&name).unwrap_or_else(|| panic!("cannot expand {name}!"));
+            // Modules may each have a macro of one name.
+            let (home, rules) = named.get(&module).or_else(|| named.values().next_back()).unwrap().clone();
             (module, Call { home, rules, arguments: call.mac.tokens })
         };
         std::mem::take(&mut self.calls).into_iter().map(with_rules).collect()
@@ -207,7 +209,7 @@ impl Tree {
                 let exported = Definition::External(vec![home.to_string(), name.to_string()]);
                 self.bind(self.root(place.module), name, true, Meaning::Defined(Namespace::Value, exported));
             }
-            self.macros.insert(name.to_string(), (home, item.mac.tokens));
+            self.macros.entry(name.to_string()).or_default().insert(place.module, (home, item.mac.tokens));
         } else if called == "include_proto" {
             let package = item.mac.parse_body::<syn::LitStr>().unwrap().value();
             self.add(place, read(&(place.out_dir)(place.package).join(format!("{package}.rs"))));
