@@ -186,6 +186,8 @@ struct Pass<'a> {
 struct Claimed {
     active: Vec<Typed<Outline>>,
     terminating: usize,
+    /// Whether the writes release a Pod.
+    releases: bool,
     writes: Vec<Write>,
 }
 
@@ -208,7 +210,8 @@ impl Pass<'_> {
         let mut delay = None;
         if self.set.value.metadata.deletion_timestamp.is_none() {
             let have = claimed.active.len();
-            if have < wanted {
+            // A released Pod is replaced in the next pass, when the backoff has seen it go.
+            if have < wanted && !claimed.releases {
                 let hold = self.backoff.hold(&self.set.value.metadata, "", self.context.running_for);
                 delay = hold.map(|hold| hold.left);
                 let due = (wanted - have).saturating_sub(hold.map_or(0, |hold| hold.pods));
@@ -264,7 +267,10 @@ impl Pass<'_> {
                     claimed.writes.push(owners::adopt("pods", &pod.record, theirs, owner));
                     claimed.active.push(pod);
                 }
-                Claim::Release => claimed.writes.push(owners::release("pods", &pod.record, theirs, uid)),
+                Claim::Release => {
+                    claimed.writes.push(owners::release("pods", &pod.record, theirs, uid));
+                    claimed.releases = true;
+                }
                 Claim::Foreign => {}
             }
         }
