@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn the_hooks_of_released_versions_are_found_and_read_whole() {
         for (_, snapshot) in crate::released::clusters() {
-            let release = crate::released::values(&Table::<Release>::new(registry::RELEASES), &snapshot).remove(0);
+            let (_, release) = Table::<Release>::new(registry::RELEASES).all(&snapshot).unwrap().remove(0);
             let hooks = crate::released::values(&HOOKS, &snapshot).remove(0);
             assert_eq!(release.hooks(&snapshot).unwrap().as_ref(), Some(&hooks));
             assert_eq!((hooks.author.as_str(), hooks.namespace.as_str()), ("barque-admin", "default"));
