@@ -11,7 +11,7 @@ use barque_admin::messages::{OwnHealth, OwnReport};
 use barque_admin::network::abridged;
 use barque_admin::operations::Kind;
 use barque_admin::routes::{GetOwnHealth, GetOwnReport};
-use barque_admin::status::ClusterStatus;
+use barque_admin::status::{ClusterStatus, MemberView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::{Api, User};
 use barque_certificates::renewals::CertificatesPage;
@@ -78,7 +78,9 @@ impl ClusterPaths {
     pub(super) async fn add_masters_findings(&self, health: &mut Health, status: &ClusterStatus, depth: Depth) {
         let mut masters = self.store.members();
         masters.retain(|it| {
-            it.role != MemberRole::Witness && status.members.iter().any(|view| view.id == it.id.0 && view.reachable)
+            // One that is joining has not said yet where it serves.
+            let serves = |view: &MemberView| view.reachable && (view.voter || !view.url.is_empty());
+            it.role != MemberRole::Witness && status.members.iter().any(|view| view.id == it.id.0 && serves(view))
         });
         self.reporting.connections.retain(&masters);
         let mut asked = Vec::new();
