@@ -56,7 +56,10 @@ fn a_broken_link_names_the_blocked_direction_and_port() {
     cut.descriptions.get_mut(&MasterId(2)).unwrap().reaches.pop();
     let findings = findings::of_members(&compose("c", MasterId(1), 1, &cut), &cut);
     let link = findings.iter().find(|it| it.code == "MasterLinkDown").unwrap();
-    assert_eq!(link.remedy, "allow TCP from m2 to m3 at 10.0.0.3:6444; run `barque doctor` on both machines");
+    assert_eq!(
+        link.remedy,
+        "allow TCP from m2 to m3 at 10.0.0.3:6444, or check the MTU; run `barque doctor` on both machines"
+    );
 }
 
 #[test]

@@ -55,6 +55,10 @@ pub(crate) const LEAN: &str = "barque-lean-reply";
 /// Metadata of an automatic leadership transfer. Versions up to 0.4.0 send none.
 pub(crate) const TRANSFER_REASON: &str = "barque-transfer-reason";
 
+/// Metadata that only makes a request large. Encoded, it exceeds a jumbo frame, and not HTTP/2's limit on headers.
+const PADDING: &str = "barque-padding-bin";
+const PADDING_BYTES: usize = 10 << 10;
+
 /// A gRPC client over a link.
 pub type Client = PeersClient<Transport>;
 
@@ -314,14 +318,14 @@ impl Link {
     }
 
     async fn run(&self, events: &mpsc::UnboundedSender<LinkEvent>) {
-        let (mut delay, mut has_warned) = (Duration::ZERO, false);
+        let (mut delay, mut has_warned, mut has_stalled) = (Duration::ZERO, false, false);
         loop {
             if !delay.is_zero() {
                 let _ = timeout(delay, self.kick.notified()).await;
             }
-            match self.connect_both().await {
+            match self.connect_both(has_stalled).await {
                 Ok(((control, control_end), (data, data_end))) => {
-                    (delay, has_warned) = (Duration::ZERO, false);
+                    (delay, has_warned, has_stalled) = (Duration::ZERO, false, false);
                     let (short, writes) = (client_of(&control), client_of(&data));
                     self.set_instance(None);
                     self.state.send_replace(State::Up { control, data });
@@ -332,12 +336,11 @@ impl Link {
                         never = self.short.keep(short) => match never {},
                         never = self.writes.keep(writes) => match never {},
                         end = control_end => end,
-                        end = data_end => end.inspect_err(|error| if has_timed_out(error) {
-                            // Heartbeats pass, but entries do not. They must not keep such a leader in place.
-                            warn!(peer = %self.peer, "only small messages reach a peer; check the MTU and the bandwidth");
-                            delay = self.timings.keep_alive_timeout;
-                        }),
+                        end = data_end => end.inspect_err(|error| has_stalled = has_timed_out(error)),
                     };
+                    if has_stalled {
+                        warn!(peer = %self.peer, "only small messages reach a peer; check the MTU and the bandwidth");
+                    }
                     self.state.send_replace(State::Connecting);
                     let _ = events.send(LinkEvent::Lost(self.peer));
                     info!(peer = %self.peer, end = ?end.err(), "connection to peer lost");
@@ -361,12 +364,17 @@ impl Link {
         }
     }
 
-    /// The control connection, and the data connection.
-    async fn connect_both(&self) -> Result<(Connected, Connected), ConnectError> {
+    /// The control connection, and the data connection. One that `has_stalled` must first carry a large request:
+    /// a path that passes only heartbeats is no link, and must not keep a leader in place.
+    async fn connect_both(&self, has_stalled: bool) -> Result<(Connected, Connected), ConnectError> {
         let timeout = self.timeouts().request(self.timings.keep_alive_timeout);
         let control = KeepAlive { interval: self.timings.keep_alive_interval, timeout };
         let data = KeepAlive { interval: control.interval.max(DATA_PING), timeout: timeout.max(DATA_PING) };
-        tokio::try_join!(biased; self.connect(control), self.connect(data))
+        let (control, mut data) = tokio::try_join!(biased; self.connect(control), self.connect(data))?;
+        if has_stalled && tokio::time::timeout(timeout, probe(&mut data)).await != Ok(true) {
+            return Err(ConnectError::Timeout);
+        }
+        Ok((control, data))
     }
 
     async fn connect(&self, keep_alive: KeepAlive) -> Result<Connected, ConnectError> {
@@ -453,6 +461,17 @@ impl Link {
 
     fn connected(&self) -> Result<Client, Status> {
         self.client().ok_or_else(not_connected)
+    }
+}
+
+/// Sends a request of several full packets, and returns whether the connection lasts until any response.
+async fn probe((wire, end): &mut Connected) -> bool {
+    let (mut client, mut request) = (client_of(wire), Request::new(FollowsRequest {}));
+    request.metadata_mut().insert_bin(PADDING, MetadataValue::from_bytes(&[u8::MAX; PADDING_BYTES]));
+    tokio::select! {
+        biased;
+        _ = end => false,
+        _ = client.follows(request) => true,
     }
 }
 

@@ -53,10 +53,11 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
     for (a, b) in survey.cut_links() {
         let calls = blocked.iter().filter(|(from, to)| [(a, b), (b, a)].contains(&(&from.name, &to.name)));
         let calls = calls.map(|(from, to)| format!("from {} to {} at {}", from.name, to.name, to.address));
+        let calls = calls.collect::<Vec<_>>().join(", and ");
         add(
             ("MasterLinkDown", Warning, &format!("{a} {b}")),
             format!("the link between {a} and {b} is down"),
-            &format!("allow TCP {}; run `barque doctor` on both machines", calls.collect::<Vec<_>>().join(", and ")),
+            &format!("allow TCP {calls}, or check the MTU; run `barque doctor` on both machines"),
         );
     }
     let has_quorum = reachable >= needed && status.leader.is_some();
