@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use barque_model::Object;
@@ -130,8 +130,8 @@ impl FakeDisk {
     }
 }
 
-/// Passes on what comes, each part after a while.
-async fn pass_slowly<R, W>(mut from: R, mut to: W, delay: Duration) -> io::Result<()>
+/// Passes on what comes, each part after a while. A part of more than `max_bytes` stalls it for good.
+async fn pass_slowly<R, W>(mut from: R, mut to: W, delay: Duration, max_bytes: &AtomicUsize) -> io::Result<()>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -142,6 +142,9 @@ where
             let mut part = vec![0; 1 << 16];
             let length = from.read(&mut part).await?;
             part.truncate(length);
+            if length > max_bytes.load(Ordering::Relaxed) {
+                std::future::pending::<()>().await;
+            }
             if length == 0 || sender.send((Instant::now() + delay, part)).is_err() {
                 return Ok(());
             }
@@ -163,6 +166,8 @@ struct Proxy {
     open: watch::Sender<bool>,
     /// Of new connections.
     delay: Arc<Mutex<Duration>>,
+    /// Of connections with a delay.
+    max_bytes: Arc<AtomicUsize>,
 }
 
 impl Proxy {
@@ -173,13 +178,15 @@ impl Proxy {
         let states = open.subscribe();
         let delay = Arc::<Mutex<Duration>>::default();
         let delay_now = Arc::clone(&delay);
+        let max_bytes = Arc::new(AtomicUsize::new(usize::MAX));
+        let limit = Arc::clone(&max_bytes);
         tokio::spawn(async move {
             while let Ok((mut inbound, _)) = listener.accept().await {
                 let mut state = states.clone();
                 if !*state.borrow_and_update() {
                     continue;
                 }
-                let (target, delay) = (*target.borrow(), *delay_now.lock());
+                let (target, delay, limit) = (*target.borrow(), *delay_now.lock(), Arc::clone(&limit));
                 tokio::spawn(async move {
                     // An immediate reset is how a refused connection looks
                     // through a proxy.
@@ -193,8 +200,11 @@ impl Proxy {
                             return tokio::io::copy_bidirectional(&mut inbound, &mut outbound).await.map(drop);
                         }
                         let ((heard, answer), (reply, question)) = (inbound.split(), outbound.split());
-                        tokio::try_join!(pass_slowly(heard, question, delay), pass_slowly(reply, answer, delay))
-                            .map(drop)
+                        tokio::try_join!(
+                            pass_slowly(heard, question, delay, &limit),
+                            pass_slowly(reply, answer, delay, &limit)
+                        )
+                        .map(drop)
                     };
                     // In this order: nothing gets through that was sent after the cut.
                     tokio::select! {
@@ -205,7 +215,7 @@ impl Proxy {
                 });
             }
         });
-        Self { address, open, delay }
+        Self { address, open, delay, max_bytes }
     }
 }
 
@@ -536,6 +546,11 @@ impl Group {
             })
             .await;
         }
+    }
+
+    /// Stalls a slowed connection at its first large message, as a wrong MTU does.
+    pub fn limit_message_size(&self, from: u64, to: u64, max_bytes: usize) {
+        self.proxies[&(from, to)].max_bytes.store(max_bytes, Ordering::Relaxed);
     }
 
     /// Cuts or restores both directions between a master and all others.

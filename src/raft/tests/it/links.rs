@@ -1,8 +1,10 @@
 //! What masters make of links that work in one direction. The simulator goes through every pattern.
 
-use barque_store::MasterId;
+use std::time::Duration;
 
-use crate::group::{Group, eventually, patient};
+use barque_store::{MasterId, Store};
+
+use crate::group::{Group, PATIENCE, eventually, patient, put, revision_of};
 
 /// Keeps out masters that take a peer behind a firewall for dead, while others see it run.
 #[tokio::test(flavor = "multi_thread")]
@@ -30,4 +32,28 @@ async fn all_masters_see_the_same_blocked_calls_and_a_dead_member_as_dead() {
         (!callers.iter().any(knows)).then_some(())
     })
     .await;
+}
+
+/// Keeps out heartbeats that keep a leader in place whose entries never arrive, and a link that flaps with each one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_that_passes_only_small_messages_is_down_until_large_ones_pass() {
+    let group = Group::start_with(3, patient).await;
+    for (from, to) in [(1, 2), (1, 3)] {
+        group.slow_down_questions(from, to, Duration::from_millis(1)).await;
+        group.limit_message_size(from, to, 4 << 10);
+    }
+    group.hand_over(Some(1)).await;
+    let connected = || group.store(1).status().members.iter().filter(|member| member.connected).count();
+    let large = || put("large", &"x".repeat(64 << 10));
+    assert!(group.store(1).propose(large(), Duration::from_secs(1)).await.is_err());
+    eventually("both links are down", || (connected() == 1).then_some(())).await;
+
+    let leader = group.leader_among(&[2, 3]).await;
+    revision_of(group.store(leader).propose(large(), PATIENCE).await.unwrap());
+    assert_eq!(connected(), 1);
+
+    for to in [2, 3] {
+        group.limit_message_size(1, to, usize::MAX);
+    }
+    eventually("both links are up", || (connected() == 3).then_some(())).await;
 }
