@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 
 use super::{ClusterPaths, check_address, token};
 
-/// A master's two ports, and a node's at its internal and external addresses.
+/// A master's two ports, and a node's at its name and at its internal and external addresses.
 const MAX_ADDRESSES: usize = 5;
 const MAX_NONCE_BYTES: usize = 64;
 

@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use super::peers;
 use super::report::{Finding, Report};
 use crate::addresses::Reach;
+use crate::detect;
 use crate::error::Error;
 use crate::invitation::Invitation;
 use crate::master::Place;
@@ -83,8 +84,12 @@ impl Joiner<'_> {
             // Masters try a node's internal and external addresses.
             let split = self.reach.split(self.address, self.dir);
             let other = if split.is_translated { Some(barque_agent::node::own_address(&[])) } else { split.external };
+            // An agent resolves its name itself and publishes the address, so masters need not know the name.
+            let resolved = || detect::own_ip(self.address).unwrap_or_else(|| barque_agent::node::own_address(&[]));
+            let published = ip.is_none().then(resolved);
             let mut addresses = vec![at(self.address, listen)?];
-            addresses.extend(other.map(|ip| SocketAddr::new(ip, listen.port()).to_string()));
+            addresses
+                .extend(published.into_iter().chain(other).map(|ip| SocketAddr::new(ip, listen.port()).to_string()));
             ports.push(Port { listen, addresses, is_cluster_port: false });
         }
         Ok(ports)
