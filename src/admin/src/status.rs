@@ -72,8 +72,8 @@ pub struct MemberView {
     pub role: String,
     /// Whether it votes.
     pub voter: bool,
-    /// Whether it answers. Of one that does not only what the membership
-    /// knows is told.
+    /// Whether it responds at its address. Of one that does not, and that calls
+    /// no other member either, only what the membership knows is told.
     pub reachable: bool,
     /// Its term.
     pub term: Option<u64>,

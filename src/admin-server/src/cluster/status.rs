@@ -45,7 +45,6 @@ fn view(
         view.role.clone_from(&told.role);
     }
     MemberView {
-        reachable: true,
         term: Some(told.term.0),
         log: Some(told.next_log_index),
         committed: Some(told.next_committed_index),
@@ -82,6 +81,7 @@ pub(crate) fn compose(cluster_id: &str, own: MasterId, level: u32, survey: &Surv
         leader.map_or_else(|| all.iter().map(|d| d.next_log_index).max().unwrap_or(0), |leader| leader.next_log_index);
     let mut views: Vec<_> = members.iter().map(|m| view(m, known(m.member.id), &names, newest)).collect();
     for view in &mut views {
+        view.reachable = survey.is_reachable(MasterId(view.id));
         if view.role == "leader" && leader.is_some_and(|leader| leader.id.0 != view.id) {
             "follower".clone_into(&mut view.role);
         }

@@ -58,8 +58,24 @@ fn a_broken_link_names_the_blocked_direction_and_port() {
     let link = findings.iter().find(|it| it.code == "MasterLinkDown").unwrap();
     assert_eq!(
         link.remedy,
-        "allow TCP from m2 to m3 at 10.0.0.3:6444, or check the MTU; run `barque doctor` on both machines"
+        "allow TCP from m2 to m3 at 10.0.0.3:6444, or check that address and the MTU; run `barque doctor` on both machines"
     );
+}
+
+#[test]
+fn every_master_shows_one_that_nobody_can_call_as_unreachable_but_not_as_down() {
+    let members = [1, 2, 3].map(|id| member(id, MemberRole::Voter));
+    let mut moved = survey(&members, &[told(1, "leader", 9), told(2, "follower", 9), told(3, "follower", 9)]);
+    for caller in [1, 2] {
+        moved.descriptions.get_mut(&MasterId(caller)).unwrap().reaches.pop();
+    }
+    for own in [1, 2, 3] {
+        let status = compose("c", MasterId(own), 1, &moved);
+        assert_eq!(status.members.iter().map(|it| it.reachable).collect::<Vec<_>>(), [true, true, false]);
+        assert_eq!(status.reachable, 2);
+        let codes: Vec<_> = findings::of_members(&status, &moved).into_iter().map(|it| it.code).collect();
+        assert_eq!(codes, ["NoFaultTolerance", "MasterLinkDown", "MasterLinkDown"]);
+    }
 }
 
 #[test]

@@ -33,10 +33,10 @@ impl Members {
         let port = responder.and_then(|it| it.address.rsplit_once(':')).map(|it| it.1);
         let actual = port.map(|port| format!("{server}:{port}")).filter(|it| !peers.contains(it));
         peers.extend(actual);
+        let responds = if responder.is_some() { own.reachable } else { !detect::is_here(server) };
         Ok(Self {
             others: others().map(|it| (it.name.clone(), it.address.clone())).collect(),
-            responds_at: (own.reachable && (responder.is_some() || !detect::is_here(server)))
-                .then(|| own.address.clone()),
+            responds_at: responds.then(|| own.address.clone()),
             peers,
         })
     }

@@ -38,6 +38,13 @@ impl Survey {
         if self.descriptions.contains_key(&id) { self.verdicts.get(&id).copied() } else { Some(Unfit::Unreachable) }
     }
 
+    /// Whether a member responds at its address: another one can call it, or no other is known to run.
+    /// One whose port is closed or whose address has changed may still run, and call the others.
+    pub fn is_reachable(&self, id: MasterId) -> bool {
+        let mut others = self.descriptions.keys().filter(|other| **other != id).peekable();
+        self.descriptions.contains_key(&id) && (others.peek().is_none() || others.any(|other| self.calls(*other, id)))
+    }
+
     /// The members, of which only the fit ones count as connected.
     pub fn fit_members(&self) -> Vec<MemberStatus> {
         let judged = |it: &MemberStatus| MemberStatus { connected: self.unfit(it.member.id).is_none(), ..it.clone() };

@@ -79,7 +79,7 @@ impl ClusterPaths {
         let mut masters = self.store.members();
         masters.retain(|it| {
             // One that is joining has not said yet where it serves.
-            let serves = |view: &MemberView| view.reachable && (view.voter || !view.url.is_empty());
+            let serves = |view: &MemberView| view.term.is_some() && (view.voter || !view.url.is_empty());
             it.role != MemberRole::Witness && status.members.iter().any(|view| view.id == it.id.0 && serves(view))
         });
         self.reporting.connections.retain(&masters);

@@ -57,7 +57,7 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
         add(
             ("MasterLinkDown", Warning, &format!("{a} {b}")),
             format!("the link between {a} and {b} is down"),
-            &format!("allow TCP {calls}, or check the MTU; run `barque doctor` on both machines"),
+            &format!("allow TCP {calls}, or check that address and the MTU; run `barque doctor` on both machines"),
         );
     }
     let has_quorum = reachable >= needed && status.leader.is_some();
@@ -71,7 +71,8 @@ pub fn of_members(status: &ClusterStatus, survey: &Survey) -> Vec<Finding> {
             _ => Warning,
         };
         let log = format!("run `barque doctor` and `journalctl -u barque` on {name}");
-        if !member.reachable {
+        // One that still calls the others has findings about its links.
+        if survey.unfit(MasterId(member.id)) == Some(Unfit::Unreachable) {
             let replace = format!("barque cluster token create --replace {name}");
             add(
                 (MASTER_DOWN, urgency, name),
