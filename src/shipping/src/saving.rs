@@ -139,6 +139,11 @@ impl Memory {
     fn has(&self, image: &Image) -> bool {
         files(image).iter().all(|(_, id)| self.own.contains(id) || self.inherited.contains(id))
     }
+
+    /// Whether a record says that the bucket has an image which it lacks.
+    fn is_overstated(&self, images: &[Image]) -> bool {
+        images.iter().any(|image| image.is_uploaded && image.is_saved && !self.has(image))
+    }
 }
 
 /// What this epoch lacks.
@@ -172,7 +177,10 @@ impl Loop for Saver<'_> {
                 warn!(error = %chain(&*error), "deleting unused images from the bucket failed");
             }
         }
-        if uploads && !wanted.ids.is_empty() {
+        // After a change of the bucket, records must not say "saved" for as long as the uploads take.
+        if self.memory.is_overstated(&wanted.images) {
+            pass.again_after(Duration::ZERO);
+        } else if uploads && !wanted.ids.is_empty() {
             self.upload_all(pass, &snapshot, &wanted).await;
         }
         for image in wanted.images.iter().filter(|image| image.is_uploaded) {

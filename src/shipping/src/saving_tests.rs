@@ -38,6 +38,20 @@ fn the_pins_of_pinned_workloads_are_wanted() {
     assert_eq!(names, ["report", "web"].map(|name| format!("r.example/{name}@{digest}")));
 }
 
+#[test]
+fn an_image_is_not_saved_in_a_bucket_that_lacks_it() {
+    use barque_images::shipped::{Blob, Contents, Name};
+
+    let config = Blob::new("a".repeat(64).parse().unwrap(), 1);
+    let name = Name::new("shop", "web", &config.digest).unwrap();
+    let contents = Contents::new(name, "linux/amd64".to_owned(), config, Vec::new());
+    let sent = barque_admin::images::NewImage::new(contents, String::new(), String::new());
+    let (images, mut memory) = ([Image { is_uploaded: true, is_saved: true, ..Image::new(sent) }], Memory::default());
+    assert!(memory.is_overstated(&images));
+    memory.own.extend(files(&images[0]).into_iter().map(|(_, id)| id));
+    assert!(!memory.is_overstated(&images));
+}
+
 /// A restore must find what earlier versions have written.
 #[test]
 fn the_name_of_a_files_stream_never_changes() {
