@@ -4,6 +4,7 @@ import { button, confirm, runTask } from "./actions.js";
 import { json, mayCall } from "./api.js";
 import { badge, h, table } from "./dom.js";
 import { MAX_ROWS, notice, unavailable } from "./parts.js";
+import { clusterStatus, findingList } from "./problems.js";
 import { UNKNOWN, age, bytes } from "./units.js";
 
 const PATH = "/barque/v1/backups";
@@ -17,11 +18,33 @@ const newestFirst = (backups) => backups.sort((a, b) => Date.parse(b.takenAt) - 
 const onMasters = ({ masters }) => newestFirst(masters.flatMap((master) => master.backups || []));
 const backupState = (state) => state.poll(PATH, () => json(PATH), PERIOD_MS);
 
-function summary({ value, error }) {
+// The areas of `barque cluster status`, each with what it means that the status has no summary of it.
+const AREAS = [
+  ["backups", "Cluster", "no backups are scheduled"],
+  ["off-site", "Off-site", "no backups go to a bucket"],
+  ["volume-backups", "Volumes", "their contents are in no backup"],
+];
+const backupFindings = ({ findings = [] }) => findings.filter(({ area }) => AREAS.some(([name]) => name === area));
+
+function summary(state, { value, error }) {
   const [newest] = onMasters(value);
-  const isWell = value.problems.length === 0 && value.masters.some((master) => master.everyMinutes);
-  const tone = error ? "faint" : !newest ? "bad" : isWell ? "good" : "warn";
+  const status = clusterStatus(state);
+  const isKnown = !error && status.loaded && !status.error;
+  const isWell = isKnown && value.problems.length === 0 && value.masters.some((master) => master.everyMinutes)
+    && Boolean(status.value.summary?.["volume-backups"])
+    && backupFindings(status.value).every(({ severity, code }) => severity === "info" && code !== "VolumeBackupProblem");
+  const tone = error ? "faint" : !newest ? "bad" : !isKnown ? "faint" : isWell ? "good" : "warn";
   return badge(newest ? `newest ${ago(newest.takenAt)}` : "none on the masters", tone);
+}
+
+// The overview lists the findings among its problems already.
+function statusLines(state, withFindings) {
+  const status = clusterStatus(state);
+  if (!status.loaded) return unavailable(status, "The status of backups");
+  const { summary: lines = {}, checkedAt } = status.value;
+  return h("div", { id: "backup-status" },
+    AREAS.map(([area, label, absent]) => h("p", { class: !lines[area] && "warn" }, `${label}: ${lines[area] || absent}`)),
+    withFindings && findingList(backupFindings(status.value), MAX_ROWS, checkedAt));
 }
 
 const problems = ({ value, error }) => h("div", null, Boolean(error) && notice(`Not current: ${error}`), value.problems.map((text) => notice(text)));
@@ -29,7 +52,7 @@ const problems = ({ value, error }) => h("div", null, Boolean(error) && notice(`
 // For the overview; nothing for users who may not see backups.
 export function backupSummary(state) {
   const backups = backupState(state);
-  return backups.loaded && [h("h2", null, h("a", { href: "#/backups" }, "Backups"), " ", summary(backups)), problems(backups)];
+  return backups.loaded && [h("h2", null, h("a", { href: "#/backups" }, "Backups"), " ", summary(state, backups)), statusLines(state, false), problems(backups)];
 }
 
 async function takeNow(state) {
@@ -69,7 +92,8 @@ export function backupPage(state) {
   if (!backups.loaded) return unavailable(backups, "Backups");
   const { masters, recoveryKeyId } = backups.value;
   return [
-    h("h2", null, "Backups ", summary(backups)),
+    h("h2", null, "Backups ", summary(state, backups)),
+    statusLines(state, true),
     problems(backups),
     h("div", { class: "actions" },
       mayCall("post", PATH) && button(state, "Back up now", () => takeNow(state)),

@@ -19,7 +19,7 @@ const worstFirst = (findings) => [...findings].sort((a, b) => rank(a) - rank(b))
 const countBadge = (findings) => badge(`${findings.length} found`, tone(worstFirst(findings)[0]));
 
 // Ages end at `checkedAt`: whether a problem has lasted beyond that is not known.
-function findingList(findings, limit, checkedAt) {
+export function findingList(findings, limit, checkedAt) {
   return [
     worstFirst(findings).slice(0, limit).map(({ severity, problem, since, impact, remedy }) => h("div", { class: "finding" },
       h("div", null, severityBadge({ severity }), " ", problem, since && " \u00b7 ",
@@ -30,8 +30,10 @@ function findingList(findings, limit, checkedAt) {
   ];
 }
 
+export const clusterStatus = (state) => state.poll(PATH, async () => ({ ...await json(PATH), checkedAt: Date.now() }), PERIOD_MS);
+
 export function problemPanel(state) {
-  const status = state.poll(PATH, async () => ({ ...await json(PATH), checkedAt: Date.now() }), PERIOD_MS);
+  const status = clusterStatus(state);
   if (!status.loaded) return [h("h2", null, "Problems ", badge("not checked", "faint")), unavailable(status, "Problems")];
   // Masters up to 0.3.0 send no `applications`.
   const { problems, findings = problems.map((problem) => ({ problem })), applications, summary, checkedAt } = status.value;
