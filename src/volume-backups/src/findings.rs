@@ -12,7 +12,7 @@ use crate::claims::{self, Claim, command};
 use crate::lineage::Entry;
 use crate::placement::WAIT_MINUTES;
 use crate::record::message;
-use crate::{loads, schedule, uncovered};
+use crate::{loads, relocation, schedule, uncovered};
 
 /// A backup is old after so many periods, and this many seconds more, which it may take itself.
 const PERIODS: u64 = 2;
@@ -212,7 +212,8 @@ pub(crate) fn problems(snapshot: &Snapshot, claim: &Claim, now: i64) -> Vec<(Str
     }
     found.extend(of_dump(snapshot, claim));
     if claim.is_scheduled() && !loads::is_pending(snapshot, claim) {
-        found.extend(of_schedule(claim, now).or_else(|| of_verification(claim, now)));
+        let of_backups = relocation::problem(claim, WAIT).or_else(|| of_schedule(claim, now));
+        found.extend(of_backups.or_else(|| of_verification(claim, now)));
         found.extend(of_lineage(claim));
     }
     found
@@ -264,9 +265,14 @@ fn of_left_behind(claims: &[Claim]) -> Option<Finding> {
     Some(Finding::new(Area::VolumeBackups, problem, remedy).coded("BackupsLeftBehind", Severity::Info))
 }
 
+fn is_elsewhere(claim: &Claim) -> bool {
+    claim.current().is_some_and(|entry| entry.is_elsewhere)
+}
+
 /// The end of the summary.
 fn verified(claims: &[Claim], now: i64) -> String {
-    let backed_up = || claims.iter().filter(|claim| claim.is_scheduled() && claim.newest().is_some());
+    let backed_up =
+        || claims.iter().filter(|claim| claim.is_scheduled() && claim.newest().is_some() && !is_elsewhere(claim));
     let never = || backed_up().filter(|claim| claim.state.verification.verified.is_none());
     let oldest = backed_up().filter_map(|claim| claim.state.verification.verified).min();
     let mut text =
@@ -329,8 +335,10 @@ pub fn findings(snapshot: &Snapshot, config: &VolumeBackupsConfig, now: i64) -> 
     let count = |is_counted: &dyn Fn(&Claim) -> bool| all.iter().filter(|it| it.holds_data() && is_counted(it)).count();
     let is_sound =
         |claim: &Claim| claim.current().is_some_and(|entry| claim.state.lineage.corruption_of(entry).is_none());
-    let backed_up = count(&|it| it.is_scheduled() && is_sound(it));
-    let live = count(&|it| it.is_scheduled() && it.newest().is_some_and(|backup| backup.consistency == "live"));
+    let backed_up = count(&|it| it.is_scheduled() && is_sound(it) && !is_elsewhere(it));
+    let live = count(&|it| {
+        it.is_scheduled() && !is_elsewhere(it) && it.newest().is_some_and(|backup| backup.consistency == "live")
+    });
     let summary = match count(&|_| true) {
         0 => Some("no claim holds data".to_owned()),
         _ if !config.enabled => None,

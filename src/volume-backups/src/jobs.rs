@@ -12,7 +12,7 @@ use crate::claims::{Claim, Unavailable, has_jobs};
 use crate::lineage::{Entry, Location};
 use crate::record::Task;
 use crate::repositories::max_output_bytes;
-use crate::{restores, verification};
+use crate::{relocation, restores, verification};
 
 /// A backup of files goes on from what failed attempts have uploaded, so that is removed only after so many.
 const ATTEMPTS_PER_PRUNE: usize = 8;
@@ -75,7 +75,8 @@ pub fn of(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Option<Job> {
         (load.backup, load.restored_file) = (backup.to_owned(), restored_file(claim));
         let job = Job::new(task.id.clone(), &task.node, entry.map(|it| repository_of(claim, it)), Kind::Load(load));
         let gone = || Obstacle::Failure(format!("the bucket has no backup {backup}"));
-        return Some(Job { obstacle: entry.is_none().then(gone), ..job });
+        let elsewhere = entry.and_then(relocation::obstacle).map(Obstacle::Failure);
+        return Some(Job { obstacle: entry.is_none().then(gone).or(elsewhere), ..job });
     }
     let (task, mut verify) =
         (state.verification.task.as_ref().filter(|_| claim.has_inherited())?, VerifyJob::default());
@@ -145,7 +146,11 @@ fn restore(snapshot: &Snapshot, claims: &[Claim], claim: &Claim, restore: &Resto
     };
     let mut options = RestoreJob::default();
     options.leave_empty = prepared.is_some_and(|prepared| prepared.leaves_empty);
+    // By the time of the switch, the node has its copy.
+    let unread = prepared.and_then(|prepared| prepared.entry.as_ref()).filter(|_| mode != Mode::Replace);
+    let elsewhere = unread.and_then(|entry| relocation::obstacle_now(claims, claim, entry));
     let obstacle = match restores::awaited(claims, claim, restore) {
+        _ if elsewhere.is_some() => elsewhere.map(Obstacle::Failure),
         _ if reader.is_err() => reader.as_ref().err().map(|why| Obstacle::Failure(why.to_string())),
         _ if options.leave_empty && !has_jobs(snapshot, node) => {
             Some(Obstacle::Failure(Unavailable::TooOld(node.to_owned()).to_string()))

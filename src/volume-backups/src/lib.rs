@@ -18,6 +18,7 @@ mod release_tests;
 #[cfg(test)]
 #[path = "../../../tests/tools/fixtures/released.rs"]
 mod released;
+mod relocation;
 mod reports;
 mod repositories;
 mod restores;

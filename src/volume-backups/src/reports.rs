@@ -62,7 +62,11 @@ pub fn after(claim: &Claim, job: &Job, report: Result<&BackupJobState, &str>, no
 }
 
 fn drop_missing(claim: &mut Claim, location: Location, task: &BackupTaskState) -> usize {
-    claim.state.lineage.drop_missing(location, |id| task.backups.iter().any(|backup| backup.id == id))
+    let has = |id: &str| task.backups.iter().any(|backup| backup.id == id);
+    for entry in claim.state.lineage.entries.iter_mut().filter(|entry| entry.location == location) {
+        entry.is_elsewhere &= !has(&entry.backup.id);
+    }
+    claim.state.lineage.drop_missing(location, has)
 }
 
 fn found_corruption(claim: &mut Claim, location: Location, why: &str) {

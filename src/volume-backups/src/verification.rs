@@ -16,7 +16,7 @@ const RETRY_SECONDS: u64 = 15 * 60;
 pub fn locations(claim: &Claim, is_requested: bool) -> Vec<Location> {
     let lineage = &claim.state.lineage;
     let used = lineage.own().filter(|it| it.location.epoch == claim.epoch() || Some(*it) == claim.current());
-    let due = used.filter(|entry| is_requested || lineage.corruption_of(entry).is_none());
+    let due = used.filter(|entry| !entry.is_elsewhere && (is_requested || lineage.corruption_of(entry).is_none()));
     due.map(|entry| entry.location).collect::<BTreeSet<_>>().into_iter().collect()
 }
 

@@ -23,6 +23,7 @@ pub fn backup(claim: &Claim, entry: &Entry, is_left_behind: bool) -> VolumeBacku
         (is_corrupt, "corrupt"),
         (is_given_up && !is_corrupt, "repaired"),
         (is_inherited, "inherited"),
+        (entry.is_elsewhere, "other bucket"),
     ];
     shown.notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect();
     shown.folder = entry.location.folder(entry.owner.as_ref().unwrap_or(&claim.repository));
@@ -48,7 +49,7 @@ pub fn claim(snapshot: &Snapshot, claim: &Claim, now: i64) -> ClaimBackups {
     let (verification, mut shown) = (&state.verification, ClaimLineage::default());
     let joined = problems(snapshot, claim, now).into_iter().reduce(|a, b| (a.0 + "; " + &b.0, a.1 + "; " + &b.1));
     (view.problem, shown.remedy) = joined.unzip();
-    shown.current = claim.current().map(|entry| backup(claim, entry, false));
+    shown.current = claim.current().filter(|entry| !entry.is_elsewhere).map(|entry| backup(claim, entry, false));
     shown.choice = claim.choice().map(Choice::shown);
     shown.undecided = state.lineage.undecided().filter(|_| claim.has_line()).count();
     shown.load_attempts_left = claim.unloaded().and_then(|unloaded| unloaded.attempts_left);

@@ -18,7 +18,7 @@ use aws_lc_rs::digest::{Context, SHA256, digest};
 use barque_model::hex;
 use bytes::Bytes;
 
-use super::{Bucket, MAX_PAGES, MAX_PARTS, PART_BYTES, PART_TIMEOUT, S3Error};
+use super::{Bucket, MAX_PARTS, PART_BYTES, PART_TIMEOUT, S3Error};
 use crate::key::{ID_BYTES, RecoveryKey, random};
 
 const MAGIC: &[u8; 4] = b"BQI1";
@@ -203,22 +203,9 @@ impl ImageStore {
     }
 
     async fn list_below(&self, epoch: u32, below: &str) -> Result<Vec<StoredStream>, S3Error> {
-        let (folder, mut keys) = (self.folder(epoch), Vec::new());
-        let mut token: Option<String> = None;
-        for _ in 0..MAX_PAGES {
-            let mut action = self.bucket.urls.list_objects_v2(Some(&self.bucket.credentials));
-            action.with_prefix(format!("{folder}{below}"));
-            if let Some(token) = token {
-                action.with_continuation_token(token);
-            }
-            let page = self.bucket.page(&action).await?;
-            keys.extend(page.contents.into_iter().map(|it| it.key));
-            token = page.next_continuation_token;
-            if token.is_none() {
-                return Ok(group(&folder, &keys));
-            }
-        }
-        Err(S3Error::Invalid("there are too many objects below the prefix"))
+        let folder = self.folder(epoch);
+        let keys = self.bucket.keys_below(&format!("{folder}{below}")).await?;
+        Ok(group(&folder, &keys))
     }
 
     async fn get(&self, stream: &StoredStream, object: &str) -> Result<Bytes, ImageStoreError> {

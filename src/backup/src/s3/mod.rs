@@ -143,6 +143,25 @@ impl Bucket {
         Err(S3Error::Invalid("there are too many objects below the prefix"))
     }
 
+    async fn keys_below(&self, prefix: &str) -> Result<Vec<String>, S3Error> {
+        let mut keys = Vec::new();
+        let mut token: Option<String> = None;
+        for _ in 0..MAX_PAGES {
+            let mut action = self.urls.list_objects_v2(Some(&self.credentials));
+            action.with_prefix(prefix);
+            if let Some(token) = token {
+                action.with_continuation_token(token);
+            }
+            let page = self.page(&action).await?;
+            keys.extend(page.contents.into_iter().map(|it| it.key));
+            token = page.next_continuation_token;
+            if token.is_none() {
+                return Ok(keys);
+            }
+        }
+        Err(S3Error::Invalid("there are too many objects below the prefix"))
+    }
+
     async fn page(&self, action: &ListObjectsV2<'_>) -> Result<ListObjectsV2Response, S3Error> {
         let request = self.client.get(action.sign(SIGNATURE_LIFETIME));
         let body = document(self.send("list its backups", request, RESPONSE_TIMEOUT).await?).await?;

@@ -93,6 +93,13 @@ impl Bucket {
         Ok(!self.page(&action).await?.contents.is_empty())
     }
 
+    /// The full ids of a repository's snapshots; none if there is no such repository. It needs no password.
+    pub async fn snapshot_ids(&self, cluster_id: &str, name: &str) -> Result<Vec<String>, S3Error> {
+        let prefix = format!("{}/snapshots/", self.folder(cluster_id, name));
+        let keys = self.keys_below(&prefix).await?;
+        Ok(keys.iter().filter_map(|key| key.strip_prefix(&prefix)).map(str::to_owned).collect())
+    }
+
     /// Deletes some objects of a repository. Returns whether it had none left.
     pub async fn delete_from_repository(&self, cluster_id: &str, name: &str) -> Result<bool, S3Error> {
         let prefix = format!("{}/", self.folder(cluster_id, name));

@@ -3,6 +3,7 @@
 
 mod catalogs;
 mod nodes;
+mod relocations;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -80,11 +81,15 @@ impl Loop for Controller<'_> {
             return Ok(());
         }
         let claims = claims::all(&snapshot, config)?;
+        self.paused.retain(|_, until| *until > Instant::now());
+        if self.follow_bucket(pass, &snapshot, &claims).await? {
+            pass.again_after(Duration::ZERO);
+            return Ok(());
+        }
         let changes = schedule::changes(&snapshot, &claims, config.concurrency, now, || context.world.new_uid());
         for (index, next) in &changes {
             save(context, &snapshot, &claims[*index], next).await?;
         }
-        self.paused.retain(|_, until| *until > Instant::now());
         if !changes.is_empty() || self.sync_catalogs(pass, &snapshot, &claims).await? {
             pass.again_after(Duration::ZERO);
             return Ok(());

@@ -51,8 +51,9 @@ impl Lineage {
             it.is_at(location) && it.verdict == Verdict::Foreign && foreign.iter().all(|f| f.id != it.id())
         });
         foreign.retain(|backup| !self.knows(backup));
+        let is_expected = std::mem::take(&mut self.expects_unknown);
         for backup in foreign {
-            self.has_foreign |= oldest.is_none_or(|oldest| backup.time >= oldest);
+            self.has_foreign |= !is_expected && oldest.is_none_or(|oldest| backup.time >= oldest);
             self.add_foreign(backup.clone(), location);
         }
     }

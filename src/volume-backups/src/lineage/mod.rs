@@ -78,6 +78,9 @@ pub struct Entry {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_given_up: bool,
     pub days_behind: u32,
+    /// The cluster's bucket has changed, and today's has not listed it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_elsewhere: bool,
 }
 
 impl Entry {
@@ -93,9 +96,9 @@ impl Entry {
         self.verdict == Verdict::Good
     }
 
-    /// Whether it is in this repository of the claim itself.
+    /// Whether it is in this repository of the claim itself, in today's bucket.
     pub fn is_at(&self, location: Location) -> bool {
-        self.owner.is_none() && self.location == location
+        self.owner.is_none() && self.location == location && !self.is_elsewhere
     }
 
     fn day(&self) -> i64 {
@@ -146,6 +149,12 @@ pub struct Lineage {
     /// Until somebody accepts it: how many backups have disappeared, and whether foreign ones have appeared.
     pub lost: usize,
     pub has_foreign: bool,
+    /// The address of the bucket that has listed the entries; `None` until one has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
+    /// The bucket has changed since the last backup. It may have snapshots that this cluster has removed from another.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub expects_unknown: bool,
 }
 
 impl Lineage {

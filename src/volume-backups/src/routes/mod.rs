@@ -26,7 +26,7 @@ use tracing::info;
 
 use crate::claims::{self, CLAIMS, Claim, VOLUMES};
 use crate::lineage::{Entry, Location};
-use crate::{VolumeBackups, loads, restores, verification, view};
+use crate::{VolumeBackups, loads, relocation, restores, verification, view};
 
 /// For a write that conflicts with the leader's.
 const WRITE_ATTEMPTS: usize = 10;
@@ -56,7 +56,9 @@ impl Scope {
     fn source(&self, id: &str) -> Result<(&Claim, &Entry), StatusError> {
         let all = self.claims.iter().filter_map(|claim| Some((claim, claim.state.lineage.find(id)?)));
         let found = all.min_by_key(|(_, entry)| entry.owner.is_some());
-        found.ok_or_else(|| StatusError::new(Reason::NotFound, format!("the namespace has no backup {id:?}")))
+        let found =
+            found.ok_or_else(|| StatusError::new(Reason::NotFound, format!("the namespace has no backup {id:?}")))?;
+        relocation::obstacle(found.1).map_or(Ok(found), |why| Err(refused(why)))
     }
 }
 

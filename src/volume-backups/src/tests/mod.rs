@@ -1,5 +1,6 @@
 //! Snapshots in; tasks, steps and findings out.
 
+mod buckets;
 mod lines;
 mod plans;
 mod properties;

@@ -71,8 +71,18 @@ impl Loss {
         Some(format!("{namespace}/{name}: {choice}. Its Pods wait for one of these:\n  {newest}\n  {earlier}\n"))
     }
 
+    /// It has no current backup in today's bucket, but a former bucket has some.
+    fn is_elsewhere(&self) -> bool {
+        let mut own = self.listed.backups.iter().filter(|backup| backup.claim_uid == self.claim.uid());
+        self.backup.is_none() && own.any(backups::is_elsewhere)
+    }
+
     fn is_restorable(&self) -> bool {
-        self.backup.is_some() || self.choices().is_some() || self.may_have_other() || self.is_empty()
+        self.backup.is_some()
+            || self.is_elsewhere()
+            || self.choices().is_some()
+            || self.may_have_other()
+            || self.is_empty()
     }
 
     fn pod_names(&self) -> Vec<&str> {
@@ -169,6 +179,9 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
                     "none is needed; it is created empty, and any bind mounts start anew".to_owned()
                 }
                 (None, _) if let Some(choice) = loss.listed.choice() => format!("you choose afterwards: {choice}"),
+                (None, _) if loss.is_elsewhere() => {
+                    "not in today's bucket; its Pods wait until you copy it there, or set backup.s3 back".to_owned()
+                }
                 (Some(known), true) => format!("{known}; or a newer one in the bucket"),
                 (Some(known), false) => known,
                 (None, true) => "the newest in the bucket".to_owned(),

@@ -107,16 +107,17 @@ pub fn describe(backup: &VolumeBackup) -> String {
     format!("{}: {}", with_notes(backup), backup.explanation())
 }
 
+/// Whether it has stayed behind in a former bucket.
+pub fn is_elsewhere(backup: &VolumeBackup) -> bool {
+    backup.notes().iter().any(|note| note == "other bucket")
+}
+
 /// Names a claim's newest backup, if that is not its current one.
 pub fn passed_over(item: &ClaimBackups) -> Option<String> {
     let newest = item.newest().filter(|_| item.choice().is_none());
     let newest = newest.filter(|newest| item.current().is_none_or(|current| current.id != newest.id))?;
-    Some(format!(
-        "{}/{}: its newest backup is restored only by its id: {}",
-        item.namespace,
-        item.claim,
-        with_notes(newest)
-    ))
+    let why = if is_elsewhere(newest) { "not in today's bucket" } else { "restored only by its id" };
+    Some(format!("{}/{}: its newest backup is {why}: {}", item.namespace, item.claim, with_notes(newest)))
 }
 
 /// Says that for a command that names no backup.
