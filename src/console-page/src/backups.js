@@ -20,8 +20,8 @@ const backupState = (state) => state.poll(PATH, () => json(PATH), PERIOD_MS);
 
 // The areas of `barque cluster status`, each with what it means that the status has no summary of it.
 const AREAS = [
-  ["backups", "Cluster", "no backups are scheduled"],
-  ["off-site", "Off-site", "no backups go to a bucket"],
+  ["backups", "Backups", "none are scheduled"],
+  ["off-site", "Off-site", "no scheduled backup goes to a bucket"],
   ["volume-backups", "Volumes", "their contents are in no backup"],
 ];
 const backupFindings = ({ findings = [] }) => findings.filter(({ area }) => AREAS.some(([name]) => name === area));
