@@ -114,6 +114,9 @@ pub enum ChoiceReason {
     BeforeLoad,
     /// The newest is of a claim that the restored cluster does not know.
     LaterClaim,
+    /// The claim has begun without the data of a deleted claim of its name. If it has no backup, both are that one's.
+    /// A backup of an earlier namespace has an empty id, unless the user is an administrator.
+    EarlierClaim,
     /// That of a later version.
     #[default]
     #[serde(other)]
@@ -141,6 +144,19 @@ impl fmt::Display for BackupChoice {
                 f,
                 "it was replaced after the cluster's backup; the replacement's last backup is {newest}, and its own is {earlier}"
             ),
+            ChoiceReason::EarlierClaim => {
+                f.write_str("it has begun without the data of a deleted claim of its name; ")?;
+                if self.newest.id != self.earlier.id {
+                    write!(f, "its own newest backup is {newest}, and ")?;
+                }
+                if self.earlier.id.is_empty() {
+                    f.write_str(
+                        "an administrator can list and restore that claim's backups, which are of an earlier namespace",
+                    )
+                } else {
+                    write!(f, "that claim's last backup is {earlier}")
+                }
+            }
             ChoiceReason::Other => write!(f, "either {newest} or {earlier} may be the right backup"),
         }
     }

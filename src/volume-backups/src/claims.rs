@@ -38,6 +38,10 @@ pub struct Claim {
     pub is_read: bool,
     /// Its backups that other claims were restored from, and have not replaced yet.
     needed: BTreeSet<String>,
+    /// The predecessor's backup among those of earlier namespaces with its namespace's name.
+    earlier: Option<Entry>,
+    /// It is shown to a user who may not see that backup.
+    pub is_restricted: bool,
     pub is_enabled: bool,
     /// It is being deleted, and no Pod keeps it.
     is_leaving: bool,
@@ -70,6 +74,8 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
             history: Arc::clone(&history),
             is_read: false,
             needed: BTreeSet::new(),
+            earlier: None,
+            is_restricted: false,
             is_enabled: config.enabled,
             is_leaving: false,
             revision: snapshot.revision().0,
@@ -97,6 +103,7 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
         }
     }
     link(&mut found);
+    link_namespaces(snapshot, &mut found);
     Ok(found.into_values().map(|claim| Claim { is_read: read.contains(&claim.repository), ..claim }).collect())
 }
 
@@ -117,6 +124,23 @@ fn link(claims: &mut BTreeMap<String, Claim>) {
         owner.needed.extend(is_live.then_some(id));
         if let Some(claim) = claims.get_mut(&borrower).filter(|_| is_gone) {
             claim.state.lineage.remove(|entry| entry.owner.is_some());
+        }
+    }
+}
+
+/// Tells the last claim of each name what earlier namespaces have left under that name.
+fn link_namespaces(snapshot: &Snapshot, claims: &mut BTreeMap<String, Claim>) {
+    let mut all: Vec<&mut Claim> = claims.values_mut().collect();
+    let namesakes = all.chunk_by_mut(|a, b| a.namespace() == b.namespace() && a.name() == b.name());
+    for group in namesakes.filter(|group| group.len() > 1) {
+        group.sort_by_cached_key(|claim| {
+            (claim.is_of_present_namespace(snapshot), claim.state.lineage.own().next().map(|entry| entry.backup.time))
+        });
+        let Some((last, before)) = group.split_last_mut() else { continue };
+        for claim in &*before {
+            let found = claim.state.lineage.predecessor(None, last.earlier.as_ref(), claim.policy.min_percent).cloned();
+            last.earlier =
+                found.map(|entry| Entry { owner: entry.owner.or_else(|| Some(claim.repository.clone())), ..entry });
         }
     }
 }
@@ -183,6 +207,9 @@ impl Claim {
     /// It has been given the data of a backup.
     pub fn go_back_to(&mut self, entry: Entry, unloaded: Option<Unloaded>) {
         let uid = self.uid().unwrap_or_default().to_owned();
+        // A restored cluster follows no catalog into an earlier namespace, and has to ask again.
+        let prefix = format!("{}/{}/", self.namespace(), self.name());
+        self.state.lineage.settled_claim.take_if(|_| entry.owner.as_ref().is_some_and(|it| it.starts_with(&prefix)));
         self.state.lineage.restored(&uid, entry, unloaded);
         (self.state.discovered, self.state.is_unlisted, self.state.load) = (None, false, Load::default());
         (self.record.unrestored, self.record.warning) = (None, None);
@@ -194,7 +221,17 @@ impl Claim {
         self.keep_present_data();
     }
 
+    /// See [`Lineage::settle_succession`].
+    pub fn settle_succession(&mut self) {
+        if let Some(object) = &self.object {
+            self.state.lineage.settle_succession(object.uid(), self.earlier.as_ref(), self.policy.min_percent);
+        }
+    }
+
     pub fn keep_present_data(&mut self) {
+        if self.succession().is_some() {
+            self.state.lineage.settled_claim = self.uid().map(str::to_owned);
+        }
         self.state.is_due |= self.unloaded().is_some();
         self.state.lineage.accept();
         if let Some(placement) = &mut self.state.placement {
@@ -287,7 +324,26 @@ impl Claim {
 
     /// Between which backups a restore that names none has to ask.
     pub fn choice(&self) -> Option<Choice<'_>> {
-        self.state.lineage.choice().filter(|_| self.has_line() && !self.state.is_unlisted)
+        self.state.lineage.choice().filter(|_| self.has_line() && !self.state.is_unlisted).or_else(|| self.succession())
+    }
+
+    /// The same for a claim that is filled from its backups, the last of which may be those of a deleted claim.
+    pub fn choice_as_source(&self) -> Option<Choice<'_>> {
+        let lineage = &self.state.lineage;
+        let of_line = lineage.choice().filter(|_| !self.state.is_unlisted);
+        of_line.or_else(|| lineage.succession(&lineage.claim_uid, self.earlier.as_ref(), self.policy.min_percent))
+    }
+
+    /// The choice between its own backup and a deleted claim's, if it has begun without that one's data.
+    pub fn succession(&self) -> Option<Choice<'_>> {
+        let has_source =
+            |it: Restore| it.phase != Phase::Failed && (it.backup.is_some() || it.repository != self.repository);
+        let is_unused = self.volume.is_some() && !self.holds_data();
+        if self.current().is_none() && (!self.policy.is_wanted || is_unused || self.restore().is_some_and(has_source)) {
+            return None;
+        }
+        let lineage = &self.state.lineage;
+        lineage.succession(self.uid().unwrap_or(&lineage.claim_uid), self.earlier.as_ref(), self.policy.min_percent)
     }
 
     /// Whether it is bound to a node-local volume. Only the files of such a volume can be replaced in one step.
@@ -326,7 +382,7 @@ impl Claim {
     /// earlier backup.
     pub fn retention(&self) -> Retention {
         let is_in_doubt = self.record.unrestored.as_ref().is_some_and(|it| Some(it.claim_uid.as_str()) == self.uid());
-        let is_held = is_in_doubt || self.is_read || self.policy.problem.is_some();
+        let is_held = is_in_doubt || self.succession().is_some() || self.is_read || self.policy.problem.is_some();
         Retention { keep: self.policy.keep, keep_days: self.policy.keep_days, is_held, needed: self.needed.clone() }
     }
 

@@ -37,7 +37,11 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
         (_, Some(Cause::Undecided)) => {
             let moved = if claim.state.lineage.of_later_claim().is_some() { MOVED } else { "" };
             let restore = command(claim, "restore", " --backup ID --yes");
-            ("waits for your choice".to_owned(), format!("run {restore} with the one that you want{moved}"))
+            let earlier = claim.succession().filter(|it| !(claim.is_restricted && it.is_of_earlier_namespace()));
+            let earlier = earlier.map(|it| format!("; the deleted claim's is {}", it.earlier.id())).unwrap_or_default();
+            let empty = if claim.current().is_none() { ". To go on without any data, delete the claim" } else { "" };
+            let remedy = format!("run {restore} with the one that you want{earlier}{moved}{empty}");
+            ("waits for your choice".to_owned(), remedy)
         }
         (Phase::Awaiting, Some(Cause::NoMachine)) => (
             "has not begun".to_owned(),
@@ -184,6 +188,26 @@ fn of_lineage(claim: &Claim) -> Vec<(String, String)> {
     found
 }
 
+/// Only a backup shows that a claim is empty. One that stays without a backup is a finding for that reason.
+fn of_successor(claim: &Claim) -> Option<(String, String)> {
+    let choice = claim.succession().filter(|_| claim.current().is_some() && claim.record.unrestored.is_none())?;
+    let (problem, accept) =
+        ("it has begun without the data of a deleted claim of its name", command(claim, "accept", " --yes"));
+    if claim.is_restricted && choice.is_of_earlier_namespace() {
+        return Some((
+            format!("{problem}, in an earlier namespace"),
+            format!("an administrator can list and restore that claim's backups; if you need none, run {accept}"),
+        ));
+    }
+    let (id, had) = (choice.earlier.id(), choice.earlier.backup.bytes.map_or_else(|| "more".to_owned(), size));
+    let restore = command(claim, "restore", &format!(" --backup {id} --yes"));
+    let who = if choice.is_of_earlier_namespace() { " as an administrator" } else { "" };
+    Some((
+        format!("{problem}, whose backup {id} has {had}"),
+        format!("to replace the present data with that, run {restore}{who}; to keep the present data, {accept}"),
+    ))
+}
+
 fn of_verification(claim: &Claim, now: i64) -> Option<(String, String)> {
     let (state, verify) = (&claim.state.verification, command(claim, "verify", ""));
     if let Some(why) = &state.failure {
@@ -215,6 +239,7 @@ pub(crate) fn problems(snapshot: &Snapshot, claim: &Claim, now: i64) -> Vec<(Str
         let of_backups = relocation::problem(claim, WAIT).or_else(|| of_schedule(claim, now));
         found.extend(of_backups.or_else(|| of_verification(claim, now)));
         found.extend(of_lineage(claim));
+        found.extend(of_successor(claim));
     }
     found
 }

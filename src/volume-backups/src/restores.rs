@@ -107,7 +107,8 @@ pub fn advanced(
         }
         Phase::Filling => match choice(claims, claim, &restore) {
             Some(choice) => {
-                let next = restore.clone().with_error(Some(Cause::Undecided), choice.shown().to_string());
+                // The claim's users can read this.
+                let next = restore.clone().with_error(Some(Cause::Undecided), choice.redacted().to_string());
                 (next != restore).then(|| next.applied_to(volume))
             }
             None => (restore.cause() == Some(Cause::Undecided)).then(|| restore.at(Phase::Filling).applied_to(volume)),
@@ -173,8 +174,8 @@ pub fn choice<'a>(claims: &'a [Claim], claim: &'a Claim, restore: &Restore) -> O
     if restore.of_claim.is_some() && (claim.current().is_some() || restore.repository == claim.repository) {
         return claim.choice();
     }
-    let source = claims.iter().find(|it| it.repository == restore.repository && !it.state.is_unlisted)?;
-    source.state.lineage.choice().filter(|_| restore.backup.is_none())
+    let source = claims.iter().find(|it| it.repository == restore.repository)?;
+    source.choice_as_source().filter(|_| restore.backup.is_none())
 }
 
 /// The backup that a restore means, if the cluster knows it.

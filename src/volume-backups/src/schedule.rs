@@ -119,6 +119,7 @@ pub fn changes(
         claim.state.prepared = restores::prepare(snapshot, claims, claim);
         restores::switch_in_place(claim);
         if claim.has_inherited() {
+            claim.settle_succession();
             loads::advance(snapshot, claim, now, &new_id);
             verification::advance(snapshot, claim, &mut verifying, concurrency, now, &new_id);
         }

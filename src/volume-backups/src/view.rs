@@ -7,7 +7,7 @@ use barque_store::Snapshot;
 
 use crate::claims::Claim;
 use crate::findings::problems;
-use crate::lineage::{Choice, Entry, Verdict};
+use crate::lineage::{Entry, Verdict};
 use crate::{loads, restores};
 
 pub fn backup(claim: &Claim, entry: &Entry, is_left_behind: bool) -> VolumeBackup {
@@ -50,7 +50,7 @@ pub fn claim(snapshot: &Snapshot, claim: &Claim, now: i64) -> ClaimBackups {
     let joined = problems(snapshot, claim, now).into_iter().reduce(|a, b| (a.0 + "; " + &b.0, a.1 + "; " + &b.1));
     (view.problem, shown.remedy) = joined.unzip();
     shown.current = claim.current().filter(|entry| !entry.is_elsewhere).map(|entry| backup(claim, entry, false));
-    shown.choice = claim.choice().map(Choice::shown);
+    shown.choice = claim.choice().map(|it| if claim.is_restricted { it.redacted() } else { it.shown() });
     shown.undecided = state.lineage.undecided().filter(|_| claim.has_line()).count();
     shown.load_attempts_left = claim.unloaded().and_then(|unloaded| unloaded.attempts_left);
     shown.is_provisional = !claim.has_inherited() || state.is_unlisted;

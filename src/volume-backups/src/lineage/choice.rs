@@ -1,6 +1,6 @@
 //! When nothing but a guess could say which backup is right, so that a restore has to ask.
 
-use barque_admin::volume_backups::{BackupChoice, ChoiceReason};
+use barque_admin::volume_backups::{BackupChoice, ChoiceReason, VolumeBackup};
 
 use super::{Entry, Lineage, Verdict};
 
@@ -18,6 +18,23 @@ impl Choice<'_> {
         let mut shown = BackupChoice::default();
         (shown.newest, shown.earlier) = (self.newest.backup.clone(), self.earlier.backup.clone());
         shown.reason = self.reason;
+        shown
+    }
+
+    /// Whether the earlier backup is of an earlier namespace, which may have been another team's.
+    pub fn is_of_earlier_namespace(self) -> bool {
+        self.reason == ChoiceReason::EarlierClaim && self.earlier.owner.is_some()
+    }
+
+    /// As users who are not administrators see it.
+    pub fn redacted(self) -> BackupChoice {
+        let mut shown = self.shown();
+        if self.is_of_earlier_namespace() {
+            shown.earlier = VolumeBackup::default();
+            if self.newest == self.earlier {
+                shown.newest = VolumeBackup::default();
+            }
+        }
         shown
     }
 }

@@ -10,6 +10,7 @@
 mod choice;
 mod listing;
 mod retention;
+mod succession;
 
 use barque_admin::volume_backups::VolumeBackup;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,10 @@ pub use self::retention::Retention;
 const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 /// Below this, sizes say nothing. An empty stream is smaller in every compressed format.
 const TINY_BYTES: u64 = 64;
+
+fn is_collapse(bytes: u64, before: u64, min_percent: u64) -> bool {
+    (before >= TINY_BYTES || bytes == 0) && bytes.saturating_mul(100) < before.saturating_mul(min_percent)
+}
 
 /// One of a claim's restic repositories. Only a cluster in its epoch writes to it, and corruption begins a new generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -140,6 +145,9 @@ pub struct Lineage {
     pub head: Option<String>,
     /// The claim whose head that is. A later claim of the name begins a line of its own.
     pub claim_uid: String,
+    /// The last claim that has the data of the deleted claims of its name, or was accepted without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settled_claim: Option<String>,
     /// Where backups went last.
     pub location: Location,
     pub corrupt: Vec<Corruption>,
@@ -210,9 +218,9 @@ impl Lineage {
         let sizes = || self.line().filter(|it| it.is_good()).filter_map(|it| Some((it.is_dump(), it.backup.bytes?)));
         // A dump is far smaller than its database's files, so across kinds only next to nothing counts.
         let alike = sizes().find(|(is_dump, _)| *is_dump == new.is_dump());
-        alike.or_else(|| sizes().next().filter(|_| bytes < TINY_BYTES)).is_some_and(|(_, before)| {
-            (before >= TINY_BYTES || bytes == 0) && bytes.saturating_mul(100) < before.saturating_mul(min_percent)
-        })
+        alike
+            .or_else(|| sizes().next().filter(|_| bytes < TINY_BYTES))
+            .is_some_and(|(_, before)| is_collapse(bytes, before, min_percent))
     }
 
     /// Makes the line that of this claim.

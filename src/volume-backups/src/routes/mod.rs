@@ -80,6 +80,9 @@ impl VolumeBackups {
         claims.retain(|it| {
             (namespace.is_empty() || it.namespace() == namespace) && (is_admin || it.is_of_present_namespace(&snapshot))
         });
+        for claim in &mut claims {
+            claim.is_restricted = !is_admin;
+        }
         Ok(Scope { snapshot, claims, is_admin })
     }
 
@@ -225,11 +228,18 @@ impl VolumeBackups {
     pub(crate) async fn restore(&self, user: &User, request: RestoreVolume) -> Result<ClaimBackups, StatusError> {
         let rights = [("delete", CLAIMS, request.claim.as_str()), ("create", "pods", ""), ("delete", "pods", "")];
         let scope = self.scope(user, &request.namespace, &rights).await?;
-        let claim = scope.claim(&request.claim)?;
+        let claim = scope.claim(&request.claim).map_err(|_| {
+            let name = &request.claim;
+            let why =
+                format!("there is no claim {name:?}; to create it from the backup, pass --to {name} instead of --yes");
+            StatusError::new(Reason::NotFound, why)
+        })?;
         // The leader chooses that one, because it may have to read the bucket first.
         let takes_current = request.body.abandon && request.body.backup.is_empty();
         let source = if takes_current { claim } else { scope.source(&request.body.backup)?.0 };
-        let volume = claim.volume.as_ref().ok_or_else(|| refused(restores::ONLY_DUMPS))?;
+        let volume = claim.volume.as_ref().ok_or_else(|| {
+            refused(format!("{}. This claim has no volume yet: start its Pod, and try again", restores::ONLY_DUMPS))
+        })?;
         if !claim.is_local() {
             self.check_load(&scope, claim, &request.body)?;
         }

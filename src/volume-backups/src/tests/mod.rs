@@ -5,6 +5,7 @@ mod lines;
 mod plans;
 mod properties;
 mod site;
+mod successors;
 
 use barque_api::node_volumes::{self, DIRECTORY, NODE, UNUSED};
 use barque_api::volume_restore::{BACKUP, NODE_LABEL, Phase, RESTORE, Restore};

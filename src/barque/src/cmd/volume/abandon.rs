@@ -68,6 +68,11 @@ impl Loss {
         let (name, namespace) = (self.claim.name(), self.claim.namespace());
         let [newest, earlier] = [&choice.newest.id, &choice.earlier.id]
             .map(|id| format!("`barque volume restore {name} -n {namespace} --backup {id} --yes`"));
+        let newest = if newest == earlier {
+            format!("`kubectl delete pvc {name} -n {namespace}`, to go on without any data")
+        } else {
+            newest
+        };
         Some(format!("{namespace}/{name}: {choice}. Its Pods wait for one of these:\n  {newest}\n  {earlier}\n"))
     }
 

@@ -2,7 +2,7 @@
 
 use barque_admin::remote::Remote;
 use barque_admin::routes::DumpVolumeBackup;
-use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList, VolumeBackup, age};
+use barque_admin::volume_backups::{ChoiceReason, ClaimBackups, ClaimBackupsList, VolumeBackup, age};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::volume_restore::Cause;
 use barque_api::world::{World, format_time};
@@ -163,7 +163,8 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
             let note = match (&item.claim_uid, backup) {
                 (None, _) => "deleted claim",
                 (Some(uid), Some(backup)) if *uid != backup.claim_uid => {
-                    let is_later = item.choice().is_some_and(|choice| choice.newest.claim_uid == backup.claim_uid);
+                    let choice = item.choice().filter(|choice| choice.reason != ChoiceReason::EarlierClaim);
+                    let is_later = choice.is_some_and(|choice| choice.newest.claim_uid == backup.claim_uid);
                     if is_later { "later claim" } else { "earlier claim" }
                 }
                 _ if item.every_minutes.is_none() => "not scheduled",

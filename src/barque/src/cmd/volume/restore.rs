@@ -137,8 +137,12 @@ async fn create_claim(
     if let Ok(Some(namespace)) = api::get(remote, &format!("/api/v1/namespaces/{}", owner.namespace)).await
         && repository(&namespace, &owner.claim) != owner.repository
     {
-        let why = "the backup is of an earlier namespace with this name; create the claim, and restore it in place";
-        return Err(VolumeError::Step(why.to_owned()));
+        return Err(VolumeError::Step(format!(
+            "the backup is of an earlier namespace with this name; create the claim, and restore it in place. \
+             It must be node-local, and its Pod must have started. Then run \
+             `barque volume restore {name} -n {} --backup {} --yes`",
+            owner.namespace, backup.id
+        )));
     }
     let original = api::get(remote, &claim_path(&owner.namespace, &owner.claim)).await?;
     let size = original.and_then(|claim| claim.get(&["spec", "resources", "requests", "storage"]).cloned());
