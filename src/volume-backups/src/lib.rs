@@ -13,6 +13,7 @@ mod placement;
 mod plan;
 mod policy;
 mod record;
+mod recovery_advice;
 #[cfg(test)]
 mod release_tests;
 #[cfg(test)]
@@ -42,6 +43,7 @@ use parking_lot::Mutex;
 
 pub use crate::findings::findings;
 pub use crate::plan::{PlanRequest, RestorePlan};
+pub use crate::recovery_advice::RecoveryAdvice;
 
 /// What a master needs for them.
 pub struct VolumeBackups {

@@ -13,6 +13,7 @@ use barque_master::nodes::NodeStreams;
 use barque_proto::v1::{LocateRequest, Presence, VolumeLocation};
 use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
+use barque_volume_backups::RecoveryAdvice;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
@@ -97,7 +98,7 @@ fn misplaced(volume: &Object, node: &str, is_deleted: bool, found_on: Option<&st
 }
 
 /// The bound volumes whose nodes are deleted, or ready and without their data.
-pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> {
+pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot, advice: &RecoveryAdvice) -> Vec<Finding> {
     let (mut volumes, mut missing) = (BTreeMap::<String, Vec<&Object>>::new(), Vec::new());
     for volume in snapshot.list("persistentvolumes", None).map(|record| &**record.object()) {
         let is_settled =
@@ -160,7 +161,11 @@ pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot) -> Vec<Finding> 
             };
             let other = everywhere.iter().find(|(_, located)| has_it(located));
             let is_deleted = snapshot.find("nodes", "", node).is_none();
-            found.push(misplaced(volume, node, is_deleted, other.map(|(name, _)| name.as_str())));
+            let mut finding = misplaced(volume, node, is_deleted, other.map(|(name, _)| name.as_str()));
+            if is_deleted && other.is_none() {
+                advice.add_to(&mut finding);
+            }
+            found.push(finding);
         }
     }
     found

@@ -1,6 +1,7 @@
 //! Snapshots in; tasks, steps and findings out.
 
 mod buckets;
+mod dead_nodes;
 mod lines;
 mod plans;
 mod properties;

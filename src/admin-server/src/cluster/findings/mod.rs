@@ -127,10 +127,15 @@ impl ClusterPaths {
     pub(super) async fn add_slow_findings(&self, health: &mut Health, status: &ClusterStatus, depth: Depth) {
         let (snapshot, members, ca) = (self.store.view().snapshot(), self.store.members(), self.authority());
         let tls = self.certificates.peers();
+        let (config, now) = (self.config.backups().volumes, self.world.now().as_second());
+        let advice = barque_volume_backups::RecoveryAdvice::new(&snapshot, &config, now);
+        if let Some(finding) = health.findings.iter_mut().find(|it| it.code == conditions::NOT_READY) {
+            advice.add_to(finding);
+        }
         let (refused, network, volumes, former, ()) = tokio::join!(
             handshakes::refused(&tls, status, &snapshot),
             self.inspect_network(),
-            crate::volumes::findings(&self.nodes, &snapshot),
+            crate::volumes::findings(&self.nodes, &snapshot, &advice),
             barque_restore::former_masters::running(&snapshot, &members, &ca, self.world.now()),
             self.add_masters_findings(health, status, depth),
         );
@@ -159,7 +164,6 @@ impl ClusterPaths {
         let is_rolling = is_rolling(health);
         health.findings.extend(faults.iter().map(|fault| lines::of_network(fault, is_rolling)));
         health.findings.extend(volumes);
-        let (config, now) = (self.config.backups().volumes, self.world.now().as_second());
         let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);
         health.summary.extend(summary.map(|line| (Area::VolumeBackups, line)));
         health.findings.extend(findings);
