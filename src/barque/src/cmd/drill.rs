@@ -7,7 +7,9 @@ use barque_install::restore;
 use clap::Args;
 
 use crate::cmd::output::Output;
+use crate::cmd::remedy::addressed;
 use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
+use crate::cmd::unproven_dumps;
 
 /// Options of `barque drill`.
 #[derive(Debug, Args)]
@@ -53,6 +55,12 @@ pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Re
     json["volumes"] = serde_json::to_value(&volumes)?;
     json["plan"] = serde_json::to_value(&plan)?;
     let last_line = text.rfind('\n').map_or(0, |at| at + 1);
+    if let Some(note) = unproven_dumps::note(volumes.iter().map(|volume| (volume.claim.clone(), &volume.backup))) {
+        match output {
+            Output::Json => output.note(note),
+            Output::Text => text.insert_str(last_line, &format!("{}\n", addressed(note))),
+        }
+    }
     text.insert_str(last_line, &plan.to_string());
     if !volumes.is_empty() {
         let lines: Vec<String> = volumes.iter().map(|volume| format!("  {volume}\n")).collect();

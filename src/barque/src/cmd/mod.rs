@@ -30,5 +30,6 @@ mod restore_flags;
 pub mod schedule;
 pub mod server;
 pub mod status;
+mod unproven_dumps;
 pub mod volume;
 pub mod watchdog;

@@ -12,6 +12,7 @@ use serde_json::json;
 use super::backups::{ClaimArgs, ClaimsArgs};
 use crate::cmd::claim_backups::poll;
 use crate::cmd::output::Output;
+use crate::cmd::unproven_dumps;
 
 #[derive(Debug, Args)]
 pub struct AcceptArgs {
@@ -72,5 +73,11 @@ pub async fn verify(remote: &Remote, args: &ClaimsArgs, output: Output) -> Resul
         }
     }
     output.print(&json!({"items": sound}), lines.join("\n"));
+    let read = sound
+        .iter()
+        .flat_map(|item| item.backups.iter().map(move |backup| (format!("{}/{}", item.namespace, item.claim), backup)));
+    if let Some(note) = unproven_dumps::note(read) {
+        output.note(note);
+    }
     if sound.len() == items.len() { Ok(()) } else { Err(VolumeError::NotVerified(items.len() - sound.len())) }
 }
