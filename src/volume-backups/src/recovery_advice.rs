@@ -8,7 +8,6 @@ use std::fmt::Write as _;
 
 use barque_admin::findings::Finding;
 use barque_admin::network::abridged;
-use barque_admin::volume_backups::VolumeBackup;
 use barque_api::volume_restore::Phase;
 use barque_api::{Object, node_volumes};
 use barque_config::VolumeBackupsConfig;
@@ -16,6 +15,7 @@ use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
 
 use crate::claims::{self, Claim, VOLUMES};
+use crate::lineage::Entry;
 use crate::restores;
 
 /// Nodes whose claims one finding lists.
@@ -25,6 +25,8 @@ const MAX_NODES: usize = 3;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
     Deleted,
+    /// Its backup is in a former bucket.
+    Elsewhere,
     Asks,
     /// An unfinished restore takes a backup that the cluster does not list.
     Unlisted,
@@ -48,11 +50,17 @@ impl Outcome {
             let mut neighbours = all.iter().filter(|other| other.namespace() == claim.namespace());
             neighbours.find_map(|other| other.state.lineage.find(&id))
         });
-        let restored = |backup: &VolumeBackup| Self::Restored { time: backup.time, age: backup.ago(now) };
+        let restored = |entry: &Entry| {
+            if entry.is_elsewhere {
+                Self::Elsewhere
+            } else {
+                Self::Restored { time: entry.backup.time, age: entry.backup.ago(now) }
+            }
+        };
         match (named, claim.current()) {
-            (Some(entry), _) => restored(&entry.backup),
+            (Some(entry), _) => restored(entry),
             _ if claim.choice().is_some() => Self::Asks,
-            (None, Some(entry)) => restored(&entry.backup),
+            (None, Some(entry)) => restored(entry),
             (None, None) if unfinished.is_some() => Self::Unlisted,
             (None, None) => Self::Deleted,
         }
@@ -62,6 +70,7 @@ impl Outcome {
     fn description(&self) -> Option<String> {
         match self {
             Self::Deleted => None,
+            Self::Elsewhere => Some("only once its backup is in today's bucket".to_owned()),
             Self::Asks => Some("the restore will ask which backup".to_owned()),
             Self::Unlisted => Some("the newest backup in the bucket, if any".to_owned()),
             Self::Restored { age, .. } => Some(format!("backup {age}")),

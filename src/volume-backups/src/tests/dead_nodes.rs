@@ -52,6 +52,16 @@ fn a_shrunk_backup_is_not_promised() {
 }
 
 #[test]
+fn a_backup_in_a_former_bucket_is_not_promised() {
+    let (mut site, mut bucket) = (Site::new(5, true), Bucket::default());
+    site.back_up(&mut bucket, Fault::None);
+    site.change(|claim| claim.state.lineage.entries[0].is_elsewhere = true);
+    power_off(&mut site.cluster, "a");
+    let remedy = advised(&site.cluster, &["a"], "", site.now).remedy;
+    assert!(remedy.ends_with("ns/data (only once its backup is in today's bucket)"), "{remedy}");
+}
+
+#[test]
 fn the_advice_for_deleted_nodes_is_bounded_and_names_the_findings_own_claim() {
     let (mut cluster, nodes) = (Cluster::new(), ["c", "d", "e", "f", "g"]);
     for node in nodes {

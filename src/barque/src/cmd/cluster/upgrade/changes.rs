@@ -453,6 +453,15 @@ pub const CHANGES: &[Change] = &[
                  waits up to 5 minutes before it replaces them.",
         remedy: "to end the wait after a repair, restart the workload",
     },
+    Change {
+        code: "EmptySuccessors",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A backed-up claim that began empty in the place of a deleted one is a finding, and keeps all its \
+                 backups. A restore of it asks which backup to take.",
+        remedy: "if it is meant to be empty, accept that with the command that the status prints",
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {
