@@ -44,7 +44,9 @@ async fn a_path_that_passes_only_small_messages_is_down_until_large_ones_pass() 
     }
     group.hand_over(Some(1)).await;
     let connected = || group.store(1).status().members.iter().filter(|member| member.connected).count();
-    let large = || put("large", &"x".repeat(64 << 10));
+    // Large also after compression.
+    let value: String = (0..64 << 10).map(|_| rand::random_range('a'..='z')).collect();
+    let large = || put("large", &value);
     assert!(group.store(1).propose(large(), Duration::from_secs(1)).await.is_err());
     eventually("both links are down", || (connected() == 1).then_some(())).await;
 
