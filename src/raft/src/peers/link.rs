@@ -113,8 +113,8 @@ enum State {
         control: Arc<dyn Wire>,
         data: Arc<dyn Wire>,
     },
-    /// Not connected, and the last attempt was refused.
-    Refused,
+    /// Not connected, and all attempts since then were refused.
+    Refused(Instant),
 }
 
 impl State {
@@ -278,13 +278,17 @@ impl Link {
     /// Whether nobody listens at the peer's address.
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        matches!(&*self.state.borrow(), State::Refused)
+        self.refused_since().is_some()
+    }
+
+    pub(crate) fn refused_since(&self) -> Option<Instant> {
+        if let State::Refused(since) = *self.state.borrow() { Some(since) } else { None }
     }
 
     /// Completes once nobody listens at the peer's address.
     pub async fn refused(&self) {
         let mut state = self.state.subscribe();
-        if state.wait_for(|state| matches!(state, State::Refused)).await.is_err() {
+        if state.wait_for(|state| matches!(state, State::Refused(_))).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -354,9 +358,11 @@ impl Link {
                     } else if !std::mem::replace(&mut has_warned, true) {
                         warn!(peer = %self.peer, error = %cause, "the TLS handshake with a peer failed; check both clocks");
                     }
-                    let was_refused = self.is_refused();
-                    self.state.send_replace(if refused { State::Refused } else { State::Connecting });
-                    if refused && !was_refused {
+                    let since = self.refused_since();
+                    let state =
+                        if refused { State::Refused(since.unwrap_or_else(Instant::now)) } else { State::Connecting };
+                    self.state.send_replace(state);
+                    if refused && since.is_none() {
                         let _ = events.send(LinkEvent::Refused(self.peer));
                     }
                 }

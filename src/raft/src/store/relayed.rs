@@ -23,6 +23,8 @@ const HEADER: &str = "barque-members-bin";
 /// Older descriptions are not passed on. A link to a machine that lost power ends later than
 /// this after its last response, so the dead never pass for running.
 const MAX_AGE: Duration = Duration::from_secs(2);
+/// A report seems newer than it is, by the time that it spent in transit.
+const MAX_TRANSIT: Duration = Duration::from_millis(250);
 /// Keeps the header far below HTTP/2's limit.
 const MAX_DESCRIPTIONS: usize = 8;
 
@@ -35,6 +37,11 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// A refused port is either firewalled or left by a process that has ended. Only a later report tells which.
+    fn shows_life(&self, refused_since: Option<Instant>) -> bool {
+        refused_since.is_none_or(|since| self.at > since + MAX_TRANSIT)
+    }
+
     fn encode(&self, now: Instant) -> Option<RelayedDescription> {
         let age = Some(now.saturating_duration_since(self.at)).filter(|age| *age < MAX_AGE)?;
         let mut reply = self.description.reply("", Vec::new());
@@ -88,7 +95,12 @@ impl Core {
 
     /// What others have passed on about them.
     pub(crate) fn relayed_reports(&self) -> impl Iterator<Item = Report> {
-        self.unreachable_members().filter_map(|id| self.relayed.get(id))
+        self.unreachable_members().filter_map(|id| self.relayed_report(id))
+    }
+
+    fn relayed_report(&self, id: MasterId) -> Option<Report> {
+        let refused_since = self.links.get(id)?.refused_since();
+        self.relayed.get(id).filter(|report| report.shows_life(refused_since))
     }
 
     /// Adds to a request the members that this master lacks, and those that the peer lacked when it last responded.
@@ -130,7 +142,7 @@ impl Core {
         } else if self.links.get(id)?.is_up() {
             self.observed.report(id)
         } else {
-            self.relayed.get(id)
+            self.relayed_report(id)
         }
     }
 }
@@ -142,6 +154,15 @@ mod tests {
     fn report(id: u64, at: Instant) -> Report {
         let description = Description { id: MasterId(id), reaches: vec![MasterId(id)], ..Description::default() };
         Report { description, unfit: Some(Unfit::OutOfSync), at }
+    }
+
+    /// Keeps out a killed master that shows as running behind a firewall.
+    #[test]
+    fn a_report_from_before_a_refusal_shows_no_life() {
+        let refused = Instant::now();
+        assert!(report(3, refused).shows_life(None));
+        assert!(!report(3, refused + Duration::from_millis(20)).shows_life(Some(refused)));
+        assert!(report(3, refused + Duration::from_secs(1)).shows_life(Some(refused)));
     }
 
     /// Keeps out a dead member's description that circulates among the others.
