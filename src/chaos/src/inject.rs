@@ -203,14 +203,19 @@ mod tests {
         assert!(!child.wait().unwrap().success());
     }
 
+    fn start_hosts(names: [&str; 2]) -> Option<Bed> {
+        if let Err(error) = Bed::check(false) {
+            barque_prerequisites::missing(&format!("test hosts ({error})"));
+            return None;
+        }
+        let hosts = names.map(|name| HostSpec { name: name.to_owned(), zone: String::new(), docker: false }).into();
+        Some(Bed::start(BedOptions { hosts, ..BedOptions::default() }).unwrap())
+    }
+
     #[tokio::test]
     async fn packets_are_dropped_in_the_direction_of_the_fault_until_it_is_healed() {
-        if let Err(error) = Bed::check(false) {
-            return barque_prerequisites::missing(&format!("test hosts ({error})"));
-        }
         let names = ["a", "b"];
-        let hosts = names.map(|name| HostSpec { name: name.to_owned(), zone: String::new(), docker: false }).into();
-        let bed = Bed::start(BedOptions { hosts, ..BedOptions::default() }).unwrap();
+        let Some(bed) = start_hosts(names) else { return };
         let [a, b] = names.map(|name| {
             let address = (bed.ipv4(name).unwrap(), 0);
             bed.host(name).unwrap().network().run(|| UdpSocket::bind(address)).unwrap().unwrap()
@@ -247,12 +252,8 @@ mod tests {
     /// Keeps out a one-way firewall that also drops the responses to calls in the other direction.
     #[tokio::test]
     async fn calls_are_blocked_in_one_direction_and_bandwidth_is_limited_until_healed() {
-        if let Err(error) = Bed::check(false) {
-            return barque_prerequisites::missing(&format!("test hosts ({error})"));
-        }
         let names = ["a", "b"];
-        let hosts = names.map(|name| HostSpec { name: name.to_owned(), zone: String::new(), docker: false }).into();
-        let bed = Bed::start(BedOptions { hosts, ..BedOptions::default() }).unwrap();
+        let Some(bed) = start_hosts(names) else { return };
         let address = |name: &str| SocketAddr::from((bed.ipv4(name).unwrap(), 6444));
         let _listeners = names.map(|name| {
             let own = address(name);
