@@ -13,12 +13,14 @@
 //! * [`cycles`]: dependency cycles between transactions over several objects;
 //! * [`bank`]: atomic transfers between accounts;
 //! * [`appends`]: one writer at a time on a shared volume, and no lost append;
+//! * [`accidents`]: no write to a claim is lost, and no old data is served in silence;
 //! * [`gaps`]: how long clients had to wait.
 //!
 //! [`edn`] exports histories for Jepsen's own checkers.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+pub mod accidents;
 pub mod appends;
 pub mod bank;
 pub mod cycles;
