@@ -44,6 +44,7 @@ pub mod tolerations;
 pub mod traefik;
 pub mod uniqueness;
 pub mod validation;
+pub mod volume_copies;
 pub mod volume_dumps;
 pub mod volume_move;
 pub mod volume_properties;

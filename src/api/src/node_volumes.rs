@@ -34,6 +34,12 @@ pub fn shows_use(pod: &Pod) -> bool {
         || conditions.any(|condition| condition.type_ == "PodReadyToStartContainers" && condition.status == "True")
 }
 
+/// The name of the volume that is provisioned for a claim, and of its directory.
+#[must_use]
+pub fn volume_name(claim_uid: &str) -> String {
+    format!("pvc-{claim_uid}")
+}
+
 /// The node of a volume that is a directory there; `None` for all others.
 #[must_use]
 pub fn node(volume: &Object) -> Option<&str> {

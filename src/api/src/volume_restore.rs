@@ -60,6 +60,8 @@ pub enum Cause {
     Unsaved,
     /// Either of two backups may be the right one, and nobody has chosen.
     Undecided,
+    /// The dump did not load, and the former data was put back.
+    LoadFailed,
     /// Anything else, including the causes of later versions.
     #[serde(other)]
     Other,
@@ -147,13 +149,18 @@ impl Restore {
     /// The volume on a node, where it is to be filled.
     pub fn placed_on(&self, volume: &Object, node: &Object, directory: &str) -> Object {
         let mut volume = self.at(Phase::Filling).applied_to(volume);
-        let hostname = node.label("kubernetes.io/hostname").unwrap_or(node.name());
-        let path = format!("{}/{}", directory.trim_end_matches('/'), volume.name());
-        volume.set(&["spec", "nodeAffinity"], affinity("kubernetes.io/hostname", hostname));
-        volume.set(&["spec", "local", "path"], json!(path));
-        volume.set(&["metadata", "annotations", NODE], json!(node.name()));
+        place(&mut volume, node, directory);
         volume
     }
+}
+
+/// Gives a volume another node, whose agent keeps volumes in `directory`.
+pub(crate) fn place(volume: &mut Object, node: &Object, directory: &str) {
+    let hostname = node.label("kubernetes.io/hostname").unwrap_or(node.name());
+    let path = format!("{}/{}", directory.trim_end_matches('/'), volume.name());
+    volume.set(&["spec", "nodeAffinity"], affinity("kubernetes.io/hostname", hostname));
+    volume.set(&["spec", "local", "path"], json!(path));
+    volume.set(&["metadata", "annotations", NODE], json!(node.name()));
 }
 
 impl Phase {
@@ -175,6 +182,10 @@ pub fn is_relocation(new: &Object, old: &Object) -> bool {
         (phase(old), phase(new)),
         (_, Some(Phase::Unplaced)) | (Some(Phase::Awaiting | Phase::Unplaced), Some(Phase::Filling))
     );
+    is_step && changes_only_place(new, old)
+}
+
+pub(crate) fn changes_only_place(new: &Object, old: &Object) -> bool {
     // Whoever may update the volume can write the record, and must not reach just any directory by it.
     let parent = new.text(&["spec", "local", "path"]).strip_suffix(old.name());
     let rest = |volume: &Object| {
@@ -183,7 +194,7 @@ pub fn is_relocation(new: &Object, old: &Object) -> bool {
         volume.remove(&["spec", "local", "path"]);
         volume.get(&["spec"]).cloned()
     };
-    is_step && old.annotation(NODE).is_some() && parent.is_some_and(|it| it.ends_with('/')) && rest(new) == rest(old)
+    old.annotation(NODE).is_some() && parent.is_some_and(|it| it.ends_with('/')) && rest(new) == rest(old)
 }
 
 #[cfg(test)]
@@ -226,7 +237,7 @@ mod tests {
     fn a_cause_keeps_its_stored_form() {
         let mut stored = json!({"id": "1", "phase": "Filling", "repository": "r", "error": "e"});
         assert_eq!(json!(Restore::deserialize(&stored).unwrap()), stored);
-        for cause in ["NoRoom", "NoBackup", "NoMachine", "Unsaved", "Undecided", "Other"] {
+        for cause in ["NoRoom", "NoBackup", "NoMachine", "Unsaved", "Undecided", "LoadFailed", "Other"] {
             stored["cause"] = json!(cause);
             assert_eq!(json!(Restore::deserialize(&stored).unwrap()), stored);
         }

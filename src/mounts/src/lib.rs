@@ -24,4 +24,4 @@ pub use mount::{
     unmount_beneath,
 };
 pub use table::{Mount, containing, mount_points, mount_table, parse_mount_table, supports_selinux_labels};
-pub use tree::{FsGroup, Usage, disk_usage, remove_tree, set_group, unmount_and_remove};
+pub use tree::{Fingerprint, FsGroup, Usage, disk_usage, fingerprint, remove_tree, set_group, unmount_and_remove};

@@ -128,3 +128,39 @@ pub fn disk_usage(path: &Path) -> io::Result<Usage> {
     })?;
     Ok(usage)
 }
+
+/// What the metadata of a tree says.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fingerprint {
+    /// Changes with any file's content, name, owner or mode, but not when the tree itself is renamed.
+    pub digest: u64,
+    /// Unix time of the latest modification.
+    pub modified: i64,
+}
+
+/// Reads no file. A change always sets a file's `ctime`, which no program can choose, so digests are only compared for
+/// equality, and a wrong clock does no harm.
+pub fn fingerprint(path: &Path) -> io::Result<Fingerprint> {
+    // Stored digests must not depend on the compiler's hasher. This is the finalizer of SplitMix64.
+    let mix = |state: u64, field: u64| -> u64 {
+        let mut mixed = (state ^ field).wrapping_add(0x9e37_79b9_7f4a_7c15);
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    };
+    let root = Handle::open(path)?;
+    let top = root.metadata()?;
+    let digest = [top.mode(), top.uid(), top.gid()].into_iter().map(u64::from).fold(0, mix);
+    let mut found = Fingerprint { digest, modified: top.mtime() };
+    walk(&root, AtMount::Skip, |Entry { name, metadata, .. }| {
+        let changed = [metadata.ctime(), metadata.ctime_nsec()].map(i64::cast_unsigned);
+        let name = name.as_encoded_bytes().iter().copied().map(u64::from);
+        let digest = [metadata.ino(), metadata.len()].into_iter().chain(changed).chain(name).fold(0, mix);
+        // A sum, because a directory's order may change.
+        found.digest = found.digest.wrapping_add(digest);
+        found.modified = found.modified.max(metadata.mtime());
+        Ok(())
+    })?;
+    Ok(found)
+}

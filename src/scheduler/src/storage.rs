@@ -17,6 +17,7 @@ use barque_api::k8s_openapi::api::storage::v1::{
 };
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_api::uniqueness::Access;
+use barque_api::volume_copies::Current;
 use barque_api::volume_move::{Move, Phase};
 use barque_api::volume_properties::{Backing, Client, NodeStorage, Properties, data_path, is_declared_shared};
 use barque_api::volume_restore::{self, Restore};
@@ -197,7 +198,8 @@ impl Volume {
             }),
             available: matches!(phase, "Available" | "Pending") && meta.deletion_timestamp.is_none(),
             moving: Move::in_annotations(meta.annotations.as_ref()).is_some_and(|it| it.phase == Phase::Copying),
-            restoring: Restore::phase_in(meta.annotations.as_ref()) == Some(volume_restore::Phase::Switching),
+            restoring: Restore::phase_in(meta.annotations.as_ref()) == Some(volume_restore::Phase::Switching)
+                || Current::in_annotations(meta.annotations.as_ref()).is_some_and(|current| current.from.is_some()),
             csi: spec.csi.map(|csi| (csi.driver, csi.volume_handle)),
             demand: Properties::of(volume).and_then(Demand::of),
             data: spec.host_path.as_ref().and_then(|host| data_path(meta, host)).map(str::to_owned),

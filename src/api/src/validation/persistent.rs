@@ -233,7 +233,10 @@ fn source(report: &mut Report, spec: &Value, path: &Path) {
 
 /// Rules for a changed PersistentVolume, on top of [`validate_volume`].
 pub(crate) fn validate_volume_update(new: &Object, old: &Object) -> Vec<FieldError> {
-    if crate::volume_move::is_switch(new, old) || crate::volume_restore::is_relocation(new, old) {
+    if crate::volume_move::is_switch(new, old)
+        || crate::volume_restore::is_relocation(new, old)
+        || crate::volume_copies::is_switch(new, old)
+    {
         return Vec::new();
     }
     let mut report = Report::default();

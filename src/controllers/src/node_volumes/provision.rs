@@ -104,7 +104,7 @@ fn restore_of(
 }
 
 fn volume_name(claim: &Claim) -> String {
-    format!("pvc-{}", claim.record.uid())
+    barque_api::node_volumes::volume_name(claim.record.uid())
 }
 
 /// Whether the claim has no volume yet, and does not wait for its first Pod.

@@ -71,6 +71,8 @@ tables! {
     VOLUME_BACKUPS: "volumebackups.barque", Keep, Namespace, Value;
     /// How each claim's backups descend from each other, and the leader's further work on them.
     VOLUME_LINEAGES: "volumelineages.barque", Keep, Namespace, Value;
+    /// The copies of node-local volumes that each node has last reported.
+    VOLUME_COPIES: "volumecopies.barque", Drop, Cluster, Value;
     /// The epochs that the cluster descends from, and whether it is a copy.
     BACKUP_HISTORY: "backuphistory.barque", Keep, Cluster, Value;
     /// The epoch in which an administrator has adopted the RBD images of earlier ones.
