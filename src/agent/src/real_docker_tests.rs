@@ -604,10 +604,11 @@ async fn containers_that_nobody_assigned_go_only_after_a_complete_order() {
 #[tokio::test]
 async fn a_pod_that_is_assigned_again_begins_when_its_old_containers_are_gone() {
     let Some(mut bench) = bench().await else { return };
-    let stubborn = "trap 'echo told' TERM; while true; do /bin/busybox sleep 0.2; done";
+    let stubborn = "trap 'echo told' TERM; echo trapped; while true; do /bin/busybox sleep 0.2; done";
     let pod = bench.pod(json!({"terminationGracePeriodSeconds": 15, "containers": [shell("a", stubborn)]}));
     bench.set(&pod);
     let before = bench.running().await;
+    bench.log_line("a", "trapped").await;
     bench.stop().await;
     bench.start().await;
     Arc::clone(&bench.node().runtime).update("n", Update { changes: vec![], assigned: Some([].into()) });

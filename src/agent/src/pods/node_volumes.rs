@@ -4,6 +4,7 @@ use std::hash::{Hash as _, Hasher};
 
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use barque_api::node_volumes::ENFORCE_SIZE;
+use barque_api::volume_copies::{CURRENT, Current};
 use barque_api::volume_dumps::{self, LOADING, RESTORE_COMMAND};
 use barque_api::volume_move::Move;
 use barque_api::volume_restore::{NODE_LABEL, Phase, Restore};
@@ -45,6 +46,11 @@ pub(crate) fn hash_settings(pod: &Pod, volume: &PersistentVolume, hasher: &mut i
     let settings = (size_limit(volume), is_held(pod, volume) || holding_restore(volume).is_some());
     if settings != (None, false) {
         settings.hash(hasher);
+    }
+    if Current::in_annotations(volume.metadata.annotations.as_ref())
+        .is_some_and(|it| it.is_elsewhere || it.from.is_some())
+    {
+        CURRENT.hash(hasher);
     }
     if is_loading(pod, volume) {
         LOADING.hash(hasher);

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use barque_api::node_volumes;
+use barque_api::volume_copies::Current;
 use barque_api::volume_restore::{Phase, Restore};
 
+use super::node_volumes::copies::Copies;
 use super::node_volumes::{self as directories, directory, quota};
 use super::{host_path, make_private, node_local};
 use crate::pods::model::{Desired, claim};
@@ -30,6 +32,15 @@ fn own(data_dir: &Path, volume: &PersistentVolume) -> Option<Result<PathBuf, Str
     } else {
         Err(format!("path {:?} is not in this node's directory for volumes", path.display()))
     })
+}
+
+/// Whether the cluster's record admits the directory in the volume's place.
+fn is_current(data_dir: &Path, path: &Path, volume: &PersistentVolume) -> io::Result<bool> {
+    let annotations = volume.metadata.annotations.as_ref();
+    let Some(current) = Current::in_annotations(annotations) else { return Ok(true) };
+    let node = annotations.and_then(|all| all.get(node_volumes::NODE)).map_or("", String::as_str);
+    let found = Copies::new(data_dir, path).in_place()?.filter(|found| found.is_identified);
+    Ok(current.admits(node, found.as_ref().map(|found| &found.label.identity)))
 }
 
 /// Where the volume behind a claim is; `None` if it is not bound yet, or not a
@@ -75,6 +86,11 @@ pub fn prepare(data_dir: &Path, desired: &Desired, claim: &str) -> Result<(), St
         // On a new machine with the old name, the leader is about to fill it.
         let is_awaited = Restore::phase_in(volume.metadata.annotations.as_ref()) == Some(Phase::Awaiting);
         ensured.map_err(|error| if is_awaited && !path.exists() { being_restored() } else { told(error) })?;
+        if !is_current(data_dir, &path, volume).map_err(told)? {
+            return Err(
+                "this node's directory is not the volume's current copy; see `barque cluster status`".to_owned()
+            );
+        }
         if let Some(limit) = size_limit(volume) {
             quota::prepare(&path, limit).map_err(told)?;
         }
@@ -166,6 +182,21 @@ mod tests {
         empty(dir.path(), &ours).expect("deleted");
         assert!(!path.exists());
         empty(dir.path(), &ours).expect("nothing left to do");
+    }
+
+    #[test]
+    fn a_superseded_copy_is_not_mounted() {
+        use barque_api::volume_copies::{CURRENT, Identity};
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = directory(dir.path()).join("pvc-1");
+        let mut ours = PersistentVolume::clone(&volume("pvc-1", json!({"local": {"path": path}}), true));
+        prepare(dir.path(), &pod(Arc::new(ours.clone())), "c").expect("made");
+        let label = directories::copies::Label::new(Identity::new("old".to_owned(), None), String::new());
+        Copies::new(dir.path(), &path).label(&path, label).expect("labelled");
+        let record = json!({"id": "new", "replaces": ["old"], "node": "n"}).to_string();
+        ours.metadata.annotations.get_or_insert_default().insert(CURRENT.to_owned(), record);
+        let refusal = prepare(dir.path(), &pod(Arc::new(ours)), "c").expect_err("superseded");
+        assert!(refusal.contains("not the volume's current copy"), "{refusal}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::pods::model::Desired;
 const RECORDS: &str = "agent/volumes";
 /// Appended to a volume's path: the file by which an operator accepts an empty volume, once.
 const ACCEPT: &str = ".accept-empty";
-/// The record of a volume that a move has taken to another node.
+/// The record of a volume that a move has taken to another node, or whose directory was set aside.
 const MOVED: &str = "moved\n";
 /// How far the clocks of two masters may differ.
 const SKEW_SECONDS: i64 = 1;
@@ -109,7 +109,7 @@ pub(super) fn ensure(data_dir: &Path, path: &Path, is_new: bool) -> io::Result<(
     }
     if recorded.as_deref() == Some(MOVED) {
         return Err(io::Error::other(
-            "the volume was moved to another node, which the cluster has forgotten in a restore; \
+            "the volume was moved to another node or set aside, which the cluster has forgotten in a restore; \
              `barque cluster status` names the command that reaches its data",
         ));
     }
@@ -142,6 +142,11 @@ pub(crate) fn locate(data_dir: &Path, path: &Path) -> io::Result<VolumeLocation>
         _ => Presence::Unknown,
     };
     Ok(VolumeLocation { presence: presence.into(), identity: found.unwrap_or_default().trim_end().to_owned() })
+}
+
+/// Whether the directory is the volume's. An empty mount point must never pass for it.
+pub(crate) fn has_data(data_dir: &Path, path: &Path) -> io::Result<bool> {
+    Ok(locate(data_dir, path)?.presence() == Presence::Used || content(path)? == Content::Data)
 }
 
 /// Removes the record of a volume that was deleted.

@@ -26,7 +26,7 @@ use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::backup_task_state::Phase;
 use barque_proto::v1::{
-    BackupJobState, BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository,
+    BackupJobState, BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository, RestoreCopies,
     SyncBackupJobsRequest, SyncBackupJobsResponse, SyncBackupsRequest, SyncBackupsResponse, VolumeBackup,
 };
 use barque_restic::{Backup, Repository, Restic};
@@ -207,6 +207,7 @@ struct Task {
     wanted: watch::Receiver<BackupTask>,
     state: watch::Sender<BackupJobState>,
     shutdown: CancellationToken,
+    copies: RestoreCopies,
 }
 
 impl Task {
@@ -286,18 +287,23 @@ pub(super) fn add(routes: Routes, runtime: Arc<DockerRuntime>, allowed: Arc<Allo
 
 impl Service {
     /// Makes these the node's tasks, and returns their states.
-    fn assign(&self, term: u64, all: Vec<(BackupTask, Option<Kind>)>) -> Result<Vec<BackupJobState>, Status> {
+    fn assign(
+        &self,
+        term: u64,
+        all: Vec<(BackupTask, Option<Kind>, RestoreCopies)>,
+    ) -> Result<Vec<BackupJobState>, Status> {
         let runtime = &self.node.runtime;
         if term < runtime.term.load(Ordering::Relaxed) {
             return Err(Status::failed_precondition("there is a later leader"));
         }
         let (mut tasks, mut states) = (self.tasks.lock(), Vec::new());
-        tasks.retain(|id, _| all.iter().any(|(task, _)| task.id == *id));
-        for (task, kind) in all {
+        tasks.retain(|id, _| all.iter().any(|(task, ..)| task.id == *id));
+        for (task, kind, copies) in all {
             let (wanted, state) = tasks.entry(task.id.clone()).or_insert_with(|| {
                 let ((asking, wanted), (state, reported)) =
                     (watch::channel(task.clone()), watch::channel(BackupJobState::default()));
-                let work = Task { wanted, state, shutdown: runtime.shutdown.clone() }.run(Arc::clone(&self.node), kind);
+                let work = Task { wanted, state, shutdown: runtime.shutdown.clone(), copies }
+                    .run(Arc::clone(&self.node), kind);
                 runtime.tasks.spawn(Box::pin(work));
                 (asking, reported)
             });
@@ -313,7 +319,10 @@ impl AgentBackupJobs for Service {
     async fn sync(&self, request: Request<SyncBackupJobsRequest>) -> Result<Response<SyncBackupJobsResponse>, Status> {
         self.allowed.admit(&request)?;
         let (request, mut response) = (request.into_inner(), SyncBackupJobsResponse::default());
-        let jobs = request.jobs.into_iter().map(|job| (job.task.unwrap_or_default(), job.kind));
+        let jobs = request
+            .jobs
+            .into_iter()
+            .map(|job| (job.task.unwrap_or_default(), job.kind, job.copies.unwrap_or_default()));
         response.states = self.assign(request.term, jobs.collect())?;
         Ok(Response::new(response))
     }
@@ -326,7 +335,10 @@ impl AgentBackups for Service {
     async fn sync(&self, request: Request<SyncBackupsRequest>) -> Result<Response<SyncBackupsResponse>, Status> {
         self.allowed.admit(&request)?;
         let request = request.into_inner();
-        let states = self.assign(request.term, request.tasks.into_iter().map(|task| (task, None)).collect())?;
+        let states = self.assign(
+            request.term,
+            request.tasks.into_iter().map(|task| (task, None, RestoreCopies::default())).collect(),
+        )?;
         let states = states.into_iter().map(|state| state.task.unwrap_or_default()).collect();
         Ok(Response::new(SyncBackupsResponse { states }))
     }

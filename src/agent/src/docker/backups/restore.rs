@@ -3,13 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
+use barque_api::volume_copies::{Identity, new_id};
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::backup_task_state::Phase;
 use barque_proto::v1::restore_volume_backup::Mode;
 use barque_proto::v1::{BackupJobState, BackupTask, RestoreVolumeBackup, VolumeBackup};
 use barque_restic::{Backup, Consistency, DATA, Restic};
 
-use super::{Node, Task, TaskError, blocking, described, done, room};
+use super::{Node, Task, TaskError, blocking, described, done, room, take};
+use crate::docker::volume_copies::{free, identity_message, identity_of};
+use crate::volumes::node_volumes::copies::Label;
 use crate::volumes::node_volumes::restore::Restore;
 use crate::volumes::node_volumes::service::{VolumeLock, place};
 
@@ -43,7 +46,10 @@ pub(super) async fn run(
 ) -> Result<BackupJobState, TaskError> {
     let volume = wanted.volume.clone().unwrap_or_default();
     let (data_dir, path) = (node.data_dir().to_owned(), place(node.data_dir(), &volume)?);
-    let restore = Restore { data_dir, path, limit: volume.limit_bytes, id: wanted.id.clone() };
+    let identity = Identity::new(new_id(&node.runtime.shared.engine.world.new_uid()), None);
+    let (label, current) =
+        (Label::new(identity, task.copies.claim.clone()), task.copies.current.as_ref().map(identity_of));
+    let restore = Restore { data_dir, path, limit: volume.limit_bytes, id: wanted.id.clone(), label, current };
     let staging = restore.staging();
     // A cancelled restore may still be removing its copy.
     let (_lock, scratch) = task.unless_stopped(async { Ok((lock(&staging).await, node.scratch().await?)) }).await?;
@@ -52,24 +58,34 @@ pub(super) async fn run(
         if blocking(move || asking.has_happened()).await? {
             return Ok(done(Vec::new(), "it has happened before".to_owned()));
         }
-        let backup = task.unless_stopped(copy(node, wanted, options, leaves_empty, &restore, &scratch)).await?;
+        let backup = task
+            .unless_stopped(copy(node, wanted, options, (leaves_empty, &task.copies.expendable), &restore, &scratch))
+            .await?;
+        let mut committing = restore.clone();
+        if let Some(backup) = &backup {
+            committing.label.backup.clone_from(&backup.id);
+            committing.label.digest = take::digest(restore.copy()).await.filter(|_| !leaves_empty);
+        }
         task.state.send_modify(|state| state.task.get_or_insert_default().set_phase(Phase::Copied));
         let (lock, replaces) = task.unless_stopped(wait_for_turn(node, task, &volume.name, &restore.path)).await?;
-        let committing = restore.clone();
         // Not stopped halfway: a failure must mean that the volume is as it was.
         blocking(move || committing.commit(replaces).inspect(|()| drop(lock))).await?;
         tracing::info!(volume = volume.name, backup = backup.as_ref().map(|it| &it.id), "restored a volume");
         Ok(done(backup.into_iter().collect(), String::new()))
     };
-    let outcome = outcome.await;
-    // The Pods need not wait for the former data to be deleted.
-    if let Ok(state) = &outcome {
-        task.state.send_replace(state.clone());
+    let (mut outcome, copies) = (outcome.await, restore.copies());
+    if let Ok(state) = &mut outcome {
+        match blocking(move || copies.in_place()).await {
+            Ok(found) => {
+                state.copy = found.filter(|it| it.is_identified).map(|it| identity_message(&it.label.identity));
+            }
+            Err(error) => tracing::warn!(volume = volume.name, %error, "cannot read the identity of a restored copy"),
+        }
     }
     if !task.shutdown.is_cancelled()
         && let Err(error) = blocking(move || restore.discard()).await
     {
-        tracing::warn!(volume = volume.name, %error, "cannot remove what a restore has left beside the volume");
+        tracing::warn!(volume = volume.name, %error, "cannot clear what a restore has left beside the volume");
     }
     node.clean_up(scratch).await;
     outcome
@@ -79,7 +95,7 @@ async fn copy(
     node: &Node,
     task: &BackupTask,
     options: &RestoreVolumeBackup,
-    leaves_empty: bool,
+    (leaves_empty, expendable): (bool, &[String]),
     restore: &Restore,
     scratch: &Path,
 ) -> Result<Option<VolumeBackup>, TaskError> {
@@ -93,7 +109,7 @@ async fn copy(
         if leaves_empty {
             restic.read(backup).await?;
         } else {
-            write(node, &restic, backup, restore).await?;
+            write(node, &restic, backup, restore, expendable).await?;
         }
         restored = Some(described(backup));
     }
@@ -101,7 +117,13 @@ async fn copy(
     Ok(restored)
 }
 
-async fn write(node: &Node, restic: &Restic, backup: &Backup, restore: &Restore) -> Result<(), TaskError> {
+async fn write(
+    node: &Node,
+    restic: &Restic,
+    backup: &Backup,
+    restore: &Restore,
+    expendable: &[String],
+) -> Result<(), TaskError> {
     let target = match backup.consistency {
         Consistency::Command => restore.copy(),
         _ if backup.entry == DATA => restore.staging(),
@@ -117,7 +139,12 @@ async fn write(node: &Node, restic: &Restic, backup: &Backup, restore: &Restore)
             None => restic.bytes_in_holes(backup).await?,
         };
         node.remember_holes(&backup.id, holes);
-        room::check(&disk, size.saturating_sub(holes), &eviction).await?;
+        let (needed, mut expendable) = (size.saturating_sub(holes), expendable.iter().cloned());
+        while let Err(shortage) = room::check(&disk, needed, &eviction).await {
+            let (data_dir, copy) = (restore.data_dir.clone(), expendable.next().ok_or(shortage)?);
+            tracing::info!(copy, "deleting a copy that is backed up, to make room");
+            blocking(move || free(&data_dir, &copy)).await?;
+        }
     }
     tokio::select! {
         restored = restic.restore(backup, &target) => Ok(restored?),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Volume;
 use barque_process::errors::chain;
-use barque_proto::v1::{BackupJobState, BackupTask, LocalVolume, Presence, TakeJob, TakeVolumeBackup, VolumeBackup};
+use barque_proto::v1::{BackupJobState, BackupTask, LocalVolume, TakeJob, TakeVolumeBackup, VolumeBackup};
 use barque_restic::{Consistency, DATA, Depth, Error, Label, Restic, Summary, expired};
 
 use super::commands::{self, Commands};
@@ -15,6 +15,7 @@ use super::upkeep::{corrupt, corruption_in};
 use super::{Node, TaskError, blocking, described, listing};
 use crate::fencing::lease::Gate;
 use crate::pods::model::{Desired, claim};
+use crate::volumes::node_volumes::copies::Copies;
 use crate::volumes::node_volumes::restore::{is_as_restored, receipt_of};
 use crate::volumes::node_volumes::service::{VolumeLock, place};
 use crate::volumes::{self, Source, node_local};
@@ -57,6 +58,7 @@ pub(super) async fn run(
         }
     }
     let volume = task.volume.clone().unwrap_or_default();
+    let before = observe(node, &volume).await;
     let mut taken = attempt(node, &mut restic, &volume, options, scratch).await;
     if let Err(TaskError::Restic(error)) = &taken
         && restic.recovers_from(error).await
@@ -76,6 +78,13 @@ pub(super) async fn run(
     }
     let (summary, is_loadable) = taken?;
     let dump = restic.backups.first().filter(|it| it.consistency == Consistency::Command).map(|it| it.entry.clone());
+    if let Some(((copies, id, digest), backup)) = before.zip(restic.backups.first().map(described)) {
+        // A dump need not have all that the files have.
+        let digest = digest.filter(|_| dump.is_none());
+        if let Err(error) = blocking(move || copies.note_backup(&id, &backup.id, digest)).await {
+            tracing::warn!(volume = volume.name, %error, "cannot note which backup has a volume's copy");
+        }
+    }
     let named = job.map(|job| job.restored_file.clone()).filter(|file| commands::is_file_name(file));
     let unloaded = unloaded_dump(node, named, dump.clone(), &volume).await?;
     if let Some(file) = &unloaded {
@@ -98,6 +107,21 @@ pub(super) async fn run(
     (state.dump_file, state.is_loadable) = (dump.unwrap_or_default(), is_loadable);
     (state.has_restored_file, state.predecessor_backups) = (unloaded.is_some(), predecessor_backups);
     Ok(state)
+}
+
+/// The fingerprint of a directory. Without one, its copy counts as having writes that are in no backup.
+pub(super) async fn digest(directory: PathBuf) -> Option<u64> {
+    let found = blocking(move || barque_mounts::fingerprint(&directory)).await;
+    found.inspect_err(|error| tracing::debug!(%error, "cannot fingerprint a volume")).ok().map(|found| found.digest)
+}
+
+/// A node-local volume's copy before its backup: its id, if it has an identity, and its fingerprint.
+async fn observe(node: &Node, volume: &LocalVolume) -> Option<(Copies, String, Option<u64>)> {
+    let copies = Copies::new(node.data_dir(), &place(node.data_dir(), volume).ok()?);
+    let reading = copies.clone();
+    let found = blocking(move || reading.in_place()).await;
+    let found = found.inspect_err(|error| tracing::debug!(%error, "cannot read a volume's identity")).ok()??;
+    Some((copies, found.id().to_owned(), digest(found.path).await))
 }
 
 async fn list_predecessor(node: &Node, job: &TakeJob, scratch: &Path) -> Result<Vec<VolumeBackup>, TaskError> {
@@ -233,13 +257,7 @@ async fn directory(node: &Node, volume: &LocalVolume, user: Option<&User>) -> Re
     if !volume.path.is_empty() {
         let path = place(&data_dir, volume)?;
         let located = path.clone();
-        let is_there = move || {
-            Ok(match node_local::locate(&data_dir, &located)?.presence() {
-                Presence::Used => true,
-                Presence::Unknown => std::fs::read_dir(&located)?.next().is_some(),
-                _ => false,
-            })
-        };
+        let is_there = move || node_local::has_data(&data_dir, &located);
         let missing = || TaskError::Refused(format!("the volume's directory {} is missing", path.display()));
         return if blocking(is_there).await? { Ok(path) } else { Err(missing()) };
     }

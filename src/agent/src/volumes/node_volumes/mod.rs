@@ -2,6 +2,7 @@
 //! agents' part of a move, whose protocol [`barque_api::volume_move`] describes.
 
 pub(crate) mod archive;
+pub(crate) mod copies;
 mod copy;
 pub(super) mod quota;
 pub(crate) mod restore;
@@ -18,6 +19,7 @@ use super::node_local;
 
 /// Below the agent's own directory: volumes that live and die with claims.
 const VOLUMES: &str = "volumes";
+const STAGING: &str = "restoring";
 
 /// Where the agent keeps the volumes that it makes.
 pub fn directory(data_dir: &Path) -> PathBuf {
@@ -27,6 +29,11 @@ pub fn directory(data_dir: &Path) -> PathBuf {
 /// A hidden file beside a volume, and so on its disk. No PersistentVolume's name starts with a dot.
 fn sibling(volume: &Path, suffix: &str) -> PathBuf {
     volume.with_file_name(format!(".{}.{suffix}", volume.file_name().unwrap_or_default().display()))
+}
+
+/// Where a restore writes its copy.
+fn staging_of(volume: &Path) -> PathBuf {
+    sibling(volume, STAGING)
 }
 
 /// Says which move has put the volume there, until it is used.
@@ -69,11 +76,12 @@ fn remove_directory(path: &Path) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Deletes a volume and all that the agent knows of it. It can be repeated.
+/// Deletes a volume's directory and all that the agent knows of it, but no copy that is set aside. It can be repeated.
 pub(super) fn remove(data_dir: &Path, path: &Path) -> io::Result<()> {
     remove_directory(path)?;
     usage::forget(path);
     node_local::forget(data_dir, path)?;
+    copies::Copies::new(data_dir, path).drop_stale_labels()?;
     barque_mounts::remove_tree(&restore::receipt_of(path))?;
     barque_mounts::remove_tree(&receipt_of(path))
 }

@@ -2,6 +2,7 @@
 //!
 //! It is written beside the volume, and takes its place in one rename. A receipt, written before that, has the
 //! restore's id and the copy's identity. So after any interruption it is known whether the restore has happened.
+//! What it replaces is [set aside](super::copies).
 //!
 //! All functions block.
 
@@ -10,14 +11,17 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use barque_api::volume_copies::Identity;
 use barque_restic::DATA;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 
+use super::copies::{Copies, Label};
 use super::copy::check_vacant;
-use super::{directory, quota, remove_directory, sibling, sync_parent, usage};
+use super::{STAGING, directory, end_move, quota, remove_directory, sibling, staging_of, sync_parent, usage};
 use crate::volumes::{make_private, node_local};
 
-const STAGING: &str = "restoring";
+/// In the staging directory: the inode of the data that the copy is exchanged with.
+const FORMER: &str = "former";
 
 pub(crate) fn receipt_of(volume: &Path) -> PathBuf {
     sibling(volume, "restored")
@@ -39,12 +43,20 @@ pub(crate) struct Restore {
     pub path: PathBuf,
     pub limit: Option<u64>,
     pub id: String,
+    /// For the copy. What that replaces is added to it.
+    pub label: Label,
+    /// The cluster's record.
+    pub current: Option<Identity>,
 }
 
 impl Restore {
     /// The directory in which the copy is [`DATA`].
     pub fn staging(&self) -> PathBuf {
-        sibling(&self.path, STAGING)
+        staging_of(&self.path)
+    }
+
+    pub fn copies(&self) -> Copies {
+        Copies::new(&self.data_dir, &self.path)
     }
 
     pub fn copy(&self) -> PathBuf {
@@ -68,7 +80,7 @@ impl Restore {
             check_vacant(&self.path)?;
         }
         make_private(&directory(&self.data_dir))?;
-        discard(&self.staging())?;
+        discard(&self.copies())?;
         fs::create_dir_all(self.copy())?;
         fs::set_permissions(self.copy(), fs::Permissions::from_mode(0o777))?;
         if self.limit.is_some() { quota::join_project(&self.copy()) } else { Ok(()) }
@@ -87,34 +99,54 @@ impl Restore {
         barque_process::files::write(&receipt_of(&self.path), receipt.as_bytes()).map_err(|error| error.source)
     }
 
-    /// Puts the copy in place. After an error the volume is as it was. The former data is left in the copy's place.
+    /// Puts the copy in place. After an error the volume is as it was. The former data is left in the copy's place,
+    /// for [`Self::discard`].
     pub fn commit(&self, replaces: bool) -> io::Result<()> {
-        let exchanges = replaces && self.path.try_exists()?;
-        let flags = if exchanges { RenameFlags::RENAME_EXCHANGE } else { RenameFlags::RENAME_NOREPLACE };
+        let former = self.copies().in_place()?.filter(|_| replaces);
+        // Under a leader that knows no identities, a first copy would seem unrelated to the recorded one.
+        if former.as_ref().is_some_and(|former| former.is_identified) || !self.label.claim.is_empty() {
+            let mut label = self.label.clone();
+            let predecessors = former.iter().map(|former| &former.label.identity).chain(&self.current);
+            label.identity = Identity::new(label.identity.id, predecessors);
+            self.copies().label(&self.copy(), label)?;
+        }
+        if former.is_some() {
+            let inode = node_local::identity(&self.path)?;
+            barque_process::files::write(&self.staging().join(FORMER), inode.as_bytes())
+                .map_err(|error| error.source)?;
+        }
+        let flags = if former.is_some() { RenameFlags::RENAME_EXCHANGE } else { RenameFlags::RENAME_NOREPLACE };
         renameat2(AT_FDCWD, &self.copy(), AT_FDCWD, &self.path, flags)?;
         usage::forget(&self.path);
-        if let Err(error) = sync_parent(&self.path).and_then(|()| node_local::write_record(&self.data_dir, &self.path))
-        {
+        let synced = sync_parent(&self.path).and_then(|()| end_move(&self.path));
+        if let Err(error) = synced.and_then(|()| node_local::write_record(&self.data_dir, &self.path)) {
             tracing::warn!(path = %self.path.display(), %error, "cannot record a restored volume");
         }
         Ok(())
     }
 
-    /// Removes what is left beside the volume. If that has no directory, the receipt is of no use either.
+    /// Clears what is left beside the volume. If that has no directory, the receipt is of no use either.
     pub fn discard(&self) -> io::Result<()> {
-        discard(&self.staging())?;
+        discard(&self.copies())?;
         let receipt = receipt_of(&self.path);
         if !self.path.try_exists()? && receipt.try_exists()? { fs::remove_file(receipt) } else { Ok(()) }
     }
 }
 
-/// Removes a copy that was not put in place, or the data that one has replaced.
-pub(crate) fn discard(staging: &Path) -> io::Result<()> {
-    let copy = staging.join(DATA);
-    if copy.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-        remove_directory(&copy)?;
+/// Removes a copy that was not put in place, or sets aside the data that one has replaced.
+fn discard(copies: &Copies) -> io::Result<()> {
+    let staging = staging_of(&copies.path);
+    let left = staging.join(DATA);
+    if left.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        let marker = staging.join(FORMER);
+        let is_former = marker.try_exists()? && fs::read_to_string(marker)? == node_local::identity(&left)?;
+        match copies.at(&left)?.filter(|_| is_former) {
+            Some(former) => copies.keep(&former)?,
+            None => remove_directory(&left)?,
+        }
     }
-    barque_mounts::remove_tree(staging)
+    barque_mounts::remove_tree(&staging)?;
+    copies.drop_stale_labels()
 }
 
 /// Discards what an earlier run of the agent has left.
@@ -124,13 +156,9 @@ pub(crate) fn discard_all(data_dir: &Path) -> io::Result<()> {
         entries => entries?,
     };
     for entry in entries {
-        let entry = entry?;
-        if entry
-            .file_name()
-            .to_str()
-            .is_some_and(|name| name.starts_with('.') && name.ends_with(&format!(".{STAGING}")))
-        {
-            discard(&entry.path())?;
+        let name = entry?.file_name();
+        if let Some(volume) = name.to_str().and_then(|it| it.strip_prefix('.')?.strip_suffix(&format!(".{STAGING}"))) {
+            discard(&Copies::new(data_dir, &directory(data_dir).join(volume)))?;
         }
     }
     Ok(())
@@ -144,8 +172,11 @@ mod tests {
     fn an_interruption_leaves_the_old_data_or_the_new_and_says_which() {
         let dir = tempfile::tempdir().unwrap();
         let path = directory(dir.path()).join("pvc-1");
-        let of =
-            |id: &str| Restore { data_dir: dir.path().to_owned(), path: path.clone(), limit: None, id: id.to_owned() };
+        let of = |id: &str| {
+            let label = Label::new(Identity::new(id.to_owned(), None), "ns/data".to_owned());
+            let (data_dir, path) = (dir.path().to_owned(), path.clone());
+            Restore { data_dir, path, limit: None, id: id.to_owned(), label, current: None }
+        };
         let stage = |restore: &Restore, replaces: bool| {
             restore.begin(replaces)?;
             fs::write(restore.copy().join("rows"), &restore.id)?;
@@ -164,6 +195,9 @@ mod tests {
         of("b").commit(true).unwrap();
         discard_all(dir.path()).unwrap();
         assert_eq!((state("b"), of("b").staging().exists()), (("b".to_owned(), true), false));
+        let kept = of("b").copies().all().unwrap();
+        assert_eq!(fs::read_to_string(kept[1].path.join("rows")).unwrap(), "a");
+        assert_eq!((kept.len(), kept[0].label.identity.replaces[0].as_str()), (2, kept[1].id()));
 
         assert_eq!(["rows", "other"].map(|file| is_as_restored(&path, file).unwrap()), [true, false]);
         let later = receipt_of(&path).metadata().unwrap().modified().unwrap() + std::time::Duration::from_secs(1);
