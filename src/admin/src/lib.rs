@@ -35,4 +35,5 @@ pub mod token;
 pub mod transport;
 pub mod user_kubeconfig;
 pub mod volume_backups;
+pub mod volume_copies;
 pub mod volumes;

@@ -22,6 +22,7 @@ use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
 use crate::timeline::Timeline;
 use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
+use crate::volume_copies::{VolumeCopy, VolumeCopyList};
 use crate::volumes::{Adoption, CephImageList, CheckMove, VolumeList};
 
 routes! {
@@ -211,6 +212,17 @@ routes! {
     #[non_exhaustive]
     VerifyVolumeBackups { namespace: String, claim: String } =
         POST "/volume-backups/{namespace}/{claim}/verify" => 202 ClaimBackups, Authenticated, Always;
+    /// Puts a copy of the claim into service; with an empty `copy`, the one that was before. Without `confirm` it changes nothing.
+    #[non_exhaustive]
+    UseVolumeCopy { namespace: String, claim: String, copy: String, confirm: bool } =
+        POST "/volume-backups/{namespace}/{claim}/copy" => 202 VolumeCopy, Authenticated, IfNotExecuted;
+    /// The copies of node-local volumes that are out of service.
+    #[non_exhaustive]
+    ListVolumeCopies {} = GET "/volume-copies" => 200 VolumeCopyList, Url, Always;
+    /// Deletes one of them. Without `confirm` it changes nothing.
+    #[non_exhaustive]
+    DeleteVolumeCopy { id: String, node: String, confirm: bool } =
+        DELETE "/volume-copies/{id}" => 200 VolumeCopy, ClusterAdmin("delete copies of volumes"), IfNotExecuted;
 
     /// The cluster's settings that commands follow.
     #[non_exhaustive]

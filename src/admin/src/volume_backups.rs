@@ -85,6 +85,15 @@ pub struct ClaimLineage {
     /// Of a restore in place. With none left, it has failed for good.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load_attempts_left: Option<u32>,
+    /// Its former data goes back into service if that happens.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_fallback: bool,
+    /// Its node does not have its current copy in place.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_current_copy: bool,
+    /// That is because it is switching to another of its copies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_switching: bool,
     /// It holds no data, and only keeps the services of a Compose project on one node.
     pub is_anchor: bool,
     /// What to do about [`ClaimBackups::problem`].

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use barque_admin::volume_backups::VolumeBackup;
 use barque_api::node_volumes::{self, UNUSED};
+use barque_api::volume_copies::{Current, Identity, MAX_REPLACED, Relation};
 use barque_api::volume_restore::{self, BACKUP, Phase, Restore};
 use barque_api::{Object, volume_dumps, volume_move};
 use barque_backup::History;
@@ -14,6 +15,7 @@ use barque_runtime::fencing::is_ready;
 use barque_store::tables::DecodeError;
 use barque_store::{Op, Precondition, Snapshot};
 
+use crate::inventory::INVENTORIES;
 use crate::lineage::{Choice, Corruption, Entry, Lineage, Location, Retention, Unloaded, Verdict};
 use crate::policy::Policy;
 use crate::record::{MAX_BACKUPS, RECORDS, Record};
@@ -36,7 +38,7 @@ pub struct Claim {
     pub history: Arc<History>,
     /// A restore or a load is reading its backups.
     pub is_read: bool,
-    /// Its backups that other claims were restored from, and have not replaced yet.
+    /// Its backups that other claims were restored from, and have not replaced yet, or that a copy relies on.
     needed: BTreeSet<String>,
     /// The predecessor's backup among those of earlier namespaces with its namespace's name.
     earlier: Option<Entry>,
@@ -95,16 +97,29 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
         claim.is_leaving = object.is_terminating() && claim.pods(snapshot).iter().all(|pod| pod.is_terminating());
         found.insert(claim.repository.clone(), claim);
     }
-    let read: BTreeSet<String> = found.values().filter_map(Claim::repository_in_use).collect();
+    let read: BTreeSet<String> = found.values().flat_map(Claim::repositories_in_use).collect();
     let stored = RECORDS.records(snapshot).chain(STATES.records(snapshot)).map(|it| it.key().object.name.to_string());
     for repository in stored.chain(read.iter().cloned()) {
         if !found.contains_key(&repository) {
             found.insert(repository.clone(), load(&repository, [None, None])?);
         }
     }
+    keep_backups_of_copies(snapshot, &mut found)?;
     link(&mut found);
     link_namespaces(snapshot, &mut found);
     Ok(found.into_values().map(|claim| Claim { is_read: read.contains(&claim.repository), ..claim }).collect())
+}
+
+/// A copy that is about to expire relies on its backup until then.
+fn keep_backups_of_copies(snapshot: &Snapshot, claims: &mut BTreeMap<String, Claim>) -> Result<(), DecodeError> {
+    let copies = INVENTORIES.all(snapshot)?.into_iter().flat_map(|(_, inventory)| inventory.copies);
+    for copy in copies.filter(|copy| copy.expires.is_some()) {
+        let is_owner = |claim: &&mut Claim| claim.volume.as_ref().is_some_and(|volume| volume.name() == copy.volume);
+        if let Some(owner) = claims.values_mut().find(is_owner) {
+            owner.needed.extend(copy.backup);
+        }
+    }
+    Ok(())
 }
 
 /// Has each claim keep what others were restored from, and those forget what is gone nonetheless.
@@ -194,6 +209,10 @@ impl Claim {
     /// See [`State::inherit`].
     pub fn inherit(&mut self, epoch: u32, catalog: Option<Lineage>) {
         self.state.inherit(epoch, catalog, self.object.as_ref().map(|object| object.uid()));
+        if self.copy_in_catalog().is_some() {
+            // The identity of its directory tells whether the volume is new.
+            self.state.discovered = None;
+        }
         // What was being deleted is not this epoch's.
         (self.record.is_deleting, self.state.deleting) = (false, None);
     }
@@ -213,6 +232,17 @@ impl Claim {
         self.state.lineage.restored(&uid, entry, unloaded);
         (self.state.discovered, self.state.is_unlisted, self.state.load) = (None, false, Load::default());
         (self.record.unrestored, self.record.warning) = (None, None);
+    }
+
+    /// Its copy is being replaced. If that still waits for its dump, no client has reached it.
+    pub fn note_unserved(&mut self) {
+        let copy = self
+            .unloaded()
+            .filter(|unloaded| self.loading().is_some() && !unloaded.is_shared)
+            .and_then(|unloaded| unloaded.copy.clone());
+        let unserved = &mut self.state.unserved;
+        unserved.extend(copy);
+        unserved.drain(..unserved.len().saturating_sub(MAX_REPLACED));
     }
 
     /// Somebody says that its present data is right, and needs none of the backups that a restore has passed over.
@@ -272,10 +302,13 @@ impl Claim {
         self.record.restored.as_deref() == Some(restore)
     }
 
-    fn repository_in_use(&self) -> Option<String> {
+    fn repositories_in_use(&self) -> impl Iterator<Item = String> + use<> {
         let restore = self.restore().filter(|it| it.phase != Phase::Failed && !it.repository.is_empty());
         let loaded = self.state.load.task.as_ref().and(self.current());
-        restore.map(|it| it.repository).or_else(|| Some(loaded?.owner.as_ref().unwrap_or(&self.repository).clone()))
+        // The claim's current backup may be another's.
+        let lender = restore.as_ref().and(self.state.prepared.as_ref()).and_then(|it| it.entry.as_ref()?.owner.clone());
+        let named = restore.map(|it| it.repository);
+        named.or_else(|| Some(loaded?.owner.as_ref().unwrap_or(&self.repository).clone())).into_iter().chain(lender)
     }
 
     /// The cluster's.
@@ -428,6 +461,33 @@ impl Claim {
     pub fn is_in_transit(&self) -> bool {
         self.volume.as_ref().is_some_and(|volume| volume.annotation(volume_move::MOVE).is_some())
             || self.restore().is_some_and(|restore| restore.phase != Phase::Failed)
+            || self.lacks_current_copy()
+    }
+
+    /// The record of its node-local volume.
+    pub fn current_copy(&self) -> Option<Current> {
+        Current::of(self.volume.as_ref()?)
+    }
+
+    /// The last copy of its volume that its lineage has noted.
+    pub fn copy_in_catalog(&self) -> Option<&Identity> {
+        let volume = self.volume_name()?;
+        self.state.lineage.copies.iter().find(|(name, _)| *name == volume).map(|(_, identity)| identity)
+    }
+
+    /// Of its volume, or of the one that a pending claim would be provisioned.
+    pub fn volume_name(&self) -> Option<String> {
+        let bound = self.volume.as_ref().map(|volume| volume.name().to_owned());
+        bound.or_else(|| self.uid().map(node_volumes::volume_name))
+    }
+
+    /// Whether the directory that its Pods would mount may be another copy than the current one.
+    pub fn lacks_current_copy(&self) -> bool {
+        match (self.current_copy(), self.copy_in_catalog().filter(|_| self.is_local())) {
+            (Some(current), _) if current.is_elsewhere || current.from.is_some() => true,
+            (Some(current), Some(known)) => known.relation_to(&current.identity) == Relation::Newer,
+            (current, known) => current.is_none() && known.is_some(),
+        }
     }
 
     pub fn is_used_by(&self, pod: &Object) -> bool {
@@ -452,13 +512,16 @@ impl Claim {
         let mut pods = self.pods(snapshot);
         pods.retain(|pod| pod.text(&["status", "phase"]) == "Running" && !pod.is_terminating());
         // One that names commands takes the more consistent backup.
-        let has_commands = |pod: &Object| {
-            ["command", "before", "after"].iter().any(|it| pod.annotation(&format!("barque.dev/backup-{it}")).is_some())
-        };
-        pods.sort_by_key(|pod| (!has_commands(pod), check_node(snapshot, pod.text(&["spec", "nodeName"])).is_err()));
+        pods.sort_by_key(|pod| {
+            (!has_backup_commands(pod), check_node(snapshot, pod.text(&["spec", "nodeName"])).is_err())
+        });
         let node = pods.first().ok_or(Unavailable::Unmounted)?.text(&["spec", "nodeName"]);
         check_node(snapshot, node).map(|()| node.to_owned())
     }
+}
+
+pub fn has_backup_commands(pod: &Object) -> bool {
+    ["command", "before", "after"].iter().any(|kind| pod.annotation(&format!("barque.dev/backup-{kind}")).is_some())
 }
 
 /// Whether a node can be given a task.

@@ -31,6 +31,12 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
     let node = claim.volume.as_ref().and_then(|volume| node_volumes::node(volume)).unwrap_or_default();
     let cancel = format!("`barque volume restore {name} -n {namespace} --cancel`");
     let (state, remedy) = match (restore.phase, restore.cause()) {
+        (Phase::Failed, Some(Cause::LoadFailed)) => (
+            "has failed, and its former data is back".to_owned(),
+            format!(
+                "run {cancel} to end this finding. Before you restore again, correct the dump or the restore command"
+            ),
+        ),
         (Phase::Failed, _) => {
             ("has failed, and its data is unchanged".to_owned(), format!("restore it again, or run {cancel}"))
         }
@@ -61,8 +67,8 @@ fn of_restore(claim: &Claim, restore: &Restore) -> (String, String) {
         (Phase::Awaiting, Some(_)) => (
             "has not begun".to_owned(),
             format!(
-                "start or delete a node that is off. To keep a copy, run {cancel} and `barque volume move {name} -n \
-                 {namespace} --to NODE`; to take the backup, `barque volume restore {name} -n {namespace} --yes`"
+                "start or delete a node that is off. To keep a copy, run {cancel}, and the status names the next step; \
+                 to take the backup, `barque volume restore {name} -n {namespace} --yes`"
             ),
         ),
         (Phase::Awaiting, None) => (
@@ -100,6 +106,14 @@ fn of_dump(snapshot: &Snapshot, claim: &Claim) -> Option<(String, String)> {
                 format!(
                     "remove the cause, and run {again}. To go on with the data as the attempts left it, run {go_on}"
                 ),
+            )
+        }
+        Some((_, why))
+            if claim.loading().is_some() && unloaded.former_copy.is_some() && unloaded.attempts_left.is_some() =>
+        {
+            (
+                format!("its dump {id} fails to load, and its Pod is not ready: {why}"),
+                "wait; after the last attempt, its former data goes back into service".to_owned(),
             )
         }
         Some((_, why)) if claim.loading().is_some() => (
@@ -231,7 +245,7 @@ pub(crate) fn problems(snapshot: &Snapshot, claim: &Claim, now: i64) -> Vec<(Str
         let again = format!("run {} again", command(claim, "forget", &format!("{only} --yes")));
         return vec![("its backups are half deleted".to_owned(), again)];
     }
-    if claim.restore().is_some_and(|restore| restore.phase != Phase::Failed) {
+    if claim.restore().is_some_and(|restore| restore.phase != Phase::Failed) || claim.lacks_current_copy() {
         return found;
     }
     found.extend(of_dump(snapshot, claim));

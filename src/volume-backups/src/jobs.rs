@@ -5,10 +5,15 @@ use barque_api::{Object, node_volumes};
 use barque_proto::v1::backup_job::Kind;
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::restore_volume_backup::Mode;
-use barque_proto::v1::{LoadJob, PruneJob, RestoreJob, RestoreVolumeBackup, TakeJob, TakeVolumeBackup, VerifyJob};
+use barque_proto::v1::{
+    LoadJob, PruneJob, RestoreCopies, RestoreJob, RestoreVolumeBackup, TakeJob, TakeVolumeBackup, VerifyJob,
+};
 use barque_store::Snapshot;
 
 use crate::claims::{Claim, Unavailable, has_jobs};
+use crate::copies::expiry;
+use crate::copies::nodes::identity_message;
+use crate::inventory::INVENTORIES;
 use crate::lineage::{Entry, Location};
 use crate::record::Task;
 use crate::repositories::max_output_bytes;
@@ -58,6 +63,19 @@ fn repository_of(claim: &Claim, entry: &Entry) -> (String, Location) {
 fn restored_file(claim: &Claim) -> String {
     let unloaded = claim.unloaded().filter(|unloaded| unloaded.is_in_volume);
     unloaded.and_then(|it| claim.state.lineage.find(&it.backup)?.file.clone()).unwrap_or_default()
+}
+
+/// What a restore on this node needs to know about copies.
+pub fn restore_copies(snapshot: &Snapshot, claims: &[Claim], claim: &Claim, node: &str) -> RestoreCopies {
+    let mut copies = RestoreCopies::default();
+    copies.current = claim.current_copy().map(|current| identity_message(&current.identity));
+    copies.claim = format!("{}/{}", claim.namespace(), claim.name());
+    // An undecodable inventory, which is a finding, lets nothing be deleted.
+    if let Ok(Some(inventory)) = INVENTORIES.get(snapshot, node) {
+        copies.expendable =
+            expiry::expendable(claims, &inventory).map(|it| format!("{}/{}", it.volume, it.id())).collect();
+    }
+    copies
 }
 
 /// A claim has one job at a time.

@@ -1,11 +1,13 @@
 //! The masters' part in the backups of volumes: the leader's schedule, restores, the routes and the findings.
-//! Nodes do the work with restic. RFDs 0020 and 0022 in docs/rfd have the design.
+//! Nodes do the work with restic. It also tracks the copies of node-local volumes. RFDs 0020, 0022 and 0032 in docs/rfd have the design.
 
 mod catalog;
 mod claims;
 mod controller;
+mod copies;
 mod deletion;
 mod findings;
+mod inventory;
 mod jobs;
 mod lineage;
 mod loads;
@@ -41,6 +43,8 @@ use barque_raft::RaftStore;
 use barque_runtime::Duty;
 use parking_lot::Mutex;
 
+pub use crate::copies::findings::copy_findings;
+pub use crate::copies::moves::MoveCopies;
 pub use crate::findings::findings;
 pub use crate::plan::{PlanRequest, RestorePlan};
 pub use crate::recovery_advice::RecoveryAdvice;
@@ -77,6 +81,9 @@ impl VolumeBackups {
         router.route(self, Self::delete_some);
         router.route(self, Self::accept);
         router.route(self, Self::verify);
+        router.route(self, Self::use_copy);
+        router.route(self, Self::list_copies);
+        router.route(self, Self::delete_copy);
     }
 }
 

@@ -73,6 +73,9 @@ pub fn advance(snapshot: &Snapshot, claim: &mut Claim, now: i64, new_id: impl Fn
         // If this restore fails, the one before it must not go on.
         *left = 0;
     }
+    if claim.loading().is_some() && claim.is_local() && claim.users(snapshot).len() > loaders(snapshot, claim).len() {
+        claim.state.lineage.unloaded.iter_mut().for_each(|unloaded| unloaded.is_shared = true);
+    }
     if claim.loading().is_none() || claim.is_in_transit() {
         claim.state.load = Load::default();
         return;

@@ -2,11 +2,13 @@
 
 use barque_admin::volume_backups::VolumeBackup;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::volume_copies::Identity;
 use barque_proto::v1::backup_job::Kind;
 use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupJobState, BackupTaskState};
 
 use crate::claims::Claim;
+use crate::inventory;
 use crate::jobs::Job;
 use crate::lineage::{Entry, Listed, Location, Verdict};
 use crate::record::{MAX_BACKUPS, message};
@@ -55,7 +57,7 @@ pub fn after(claim: &Claim, job: &Job, report: Result<&BackupJobState, &str>, no
         }
         (Kind::Load(_), Ok(_)) => (next.state.lineage.unloaded, next.state.load) = (None, Load::default()),
         (Kind::Load(_), Err(why)) => loads::fail(&mut next, why, now),
-        (Kind::Restore(_), Ok((_, task))) if !claim.has_finished(&job.id) => restored(&mut next, task)?,
+        (Kind::Restore(_), Ok((state, task))) if !claim.has_finished(&job.id) => restored(&mut next, state, task)?,
         _ => return None,
     }
     Some(next)
@@ -162,8 +164,13 @@ fn verified(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState, 
     state.task = (!running.locations.is_empty()).then_some(running);
 }
 
-fn restored(claim: &mut Claim, task: &BackupTaskState) -> Option<()> {
+/// The copy that a restore has put in place.
+pub fn copy_in(report: &BackupJobState) -> Option<Identity> {
+    report.copy.as_ref().map(inventory::identity)
+}
+
+fn restored(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) -> Option<()> {
     let reported = task.backups.first().map(|backup| Entry { backup: cleaned(backup), ..Entry::default() });
     // That it has happened before is all that a node says at the end.
-    restores::finish(claim, reported, !task.message.is_empty())
+    restores::finish(claim, reported, copy_in(report), !task.message.is_empty())
 }

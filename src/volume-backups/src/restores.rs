@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::node_volumes::{self, DIRECTORY};
+use barque_api::volume_copies::{Current, Identity};
 use barque_api::volume_restore::{Cause, Phase, RESTORE, Restore};
 use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task_state::Phase as Reported;
@@ -32,6 +33,18 @@ pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
         },
         |restore| restore.applied_to(volume),
     )
+}
+
+/// The volume after its restore, with the record of the `copy` that its node has made. An earlier agent names none,
+/// and the replaced copy must not stay current for that: the record then gets `spare_id`, which no directory has.
+pub fn ended(volume: &Object, copy: Option<Identity>, spare_id: String) -> Object {
+    let (recorded, next) = (Current::of(volume).map(|current| current.identity), with(volume, None));
+    let copy = copy.or_else(|| Some(Identity::new(spare_id, [recorded.as_ref()?])));
+    let copy = copy.filter(|copy| recorded.as_ref().is_none_or(|recorded| copy.is_at_least(recorded)));
+    match copy.zip(node_volumes::node(volume)) {
+        Some((copy, node)) => Current::new(copy, node).applied_to(&next),
+        None => next,
+    }
 }
 
 /// Whether a volume's node is deleted, or another machine has joined under its name.
@@ -263,18 +276,33 @@ pub fn against_switching(snapshot: &Snapshot, claim: &Claim) -> Option<String> {
 /// Records that the claim has been given a backup. That comes before the volume's annotation goes, so that the end of
 /// a restore can be told from its cancellation. `reported` is what the node has taken, and `has_happened_before` says
 /// that the cluster has gone back to the middle of a restore that ended long ago.
-pub fn finish(claim: &mut Claim, reported: Option<Entry>, has_happened_before: bool) -> Option<()> {
+pub fn finish(
+    claim: &mut Claim,
+    reported: Option<Entry>,
+    copy: Option<Identity>,
+    has_happened_before: bool,
+) -> Option<()> {
     let restore = claim.restore()?;
     let prepared = prepared(claim, &restore)?.clone();
     let owner = Some(source(claim, &restore).0.to_owned()).filter(|name| *name != claim.repository);
     if let Some(entry) = prepared.entry.or(reported.map(|entry| Entry { owner, ..entry })) {
         let head = claim.state.lineage.head.clone().filter(|_| claim.has_line());
         let former_head = claim.unloaded().map_or(head, |earlier| earlier.former_head.clone());
+        // A copy that still waited for its own dump is nothing to go back to.
+        let former_copy = match claim.unloaded().filter(|_| claim.loading().is_some()) {
+            Some(earlier) => earlier.former_copy.clone(),
+            None => copy.as_ref().and_then(|copy| copy.replaces.first().cloned()),
+        };
+        let was_in_service = !claim.lacks_current_copy();
+        claim.note_unserved();
         let unloaded = entry.is_dump().then(|| Unloaded {
             backup: entry.id().to_owned(),
             is_in_volume: !prepared.leaves_empty,
             is_automatic: restore.of_claim.is_none() || !has_happened_before,
-            former_head: former_head.filter(|_| !claim.is_local()),
+            former_head,
+            is_shared: false,
+            copy: copy.map(|copy| copy.id),
+            former_copy: former_copy.filter(|_| was_in_service),
             attempts_left: (restore.phase != Phase::Filling).then_some(loads::ATTEMPTS),
         });
         claim.go_back_to(entry, unloaded);
@@ -287,7 +315,7 @@ pub fn finish(claim: &mut Claim, reported: Option<Entry>, has_happened_before: b
 pub fn switch_in_place(claim: &mut Claim) {
     let is_due = |restore: Restore| restore.phase == Phase::Switching && !claim.has_finished(&restore.id);
     if !claim.is_local() && claim.restore().is_some_and(is_due) {
-        finish(claim, None, false);
+        finish(claim, None, None, false);
     }
 }
 

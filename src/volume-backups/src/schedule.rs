@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::node_volumes;
+use barque_api::{Object, node_volumes};
 use barque_store::Snapshot;
 use barque_teams::limits::OLD_BACKUPS;
 
-use crate::claims::{Claim, command, has_jobs};
+use crate::claims::{Claim, command, has_backup_commands, has_jobs};
+use crate::copies::switch;
 use crate::record::{MAX_BACKUPS, Task};
 use crate::{loads, restores, verification};
 
@@ -119,6 +120,7 @@ pub fn changes(
         claim.state.prepared = restores::prepare(snapshot, claims, claim);
         restores::switch_in_place(claim);
         if claim.has_inherited() {
+            switch::follow(claim);
             claim.settle_succession();
             loads::advance(snapshot, claim, now, &new_id);
             verification::advance(snapshot, claim, &mut verifying, concurrency, now, &new_id);
@@ -126,6 +128,17 @@ pub fn changes(
     }
     begin_backups(snapshot, claims, &mut next, concurrency, now, new_id);
     next.into_iter().enumerate().filter(|(index, claim)| claim.differs_from(&claims[*index])).collect()
+}
+
+/// Whether a backup that nobody has requested waits for a new Pod, whose commands would fail while it starts.
+fn awaits_pod(snapshot: &Snapshot, claim: &Claim, now: i64) -> bool {
+    let is_starting = |pod: &Object| {
+        let created = pod.text(&["metadata", "creationTimestamp"]).parse::<Timestamp>();
+        has_backup_commands(pod)
+            && !pod.has_condition("Ready", "True")
+            && created.is_ok_and(|created| now.abs_diff(created.as_second()) < FIRST_DELAY_SECONDS)
+    };
+    claim.record.requested <= claim.record.served() && claim.users(snapshot).iter().any(|pod| is_starting(pod))
 }
 
 fn begin_backups(
@@ -137,7 +150,9 @@ fn begin_backups(
     new_id: impl Fn() -> String,
 ) {
     let mut busy: BTreeSet<String> = next.iter().filter_map(|it| Some(it.record.task.as_ref()?.node.clone())).collect();
-    let is_due = |claim: &Claim| due_in(claim, now) == Some(0) && !loads::is_pending(snapshot, claim);
+    let is_due = |claim: &Claim| {
+        due_in(claim, now) == Some(0) && !loads::is_pending(snapshot, claim) && !awaits_pod(snapshot, claim, now)
+    };
     let mut due: Vec<&mut Claim> = next.iter_mut().filter(|claim| is_due(claim)).collect();
     due.sort_by_key(|it| {
         let started = it.record.last.as_ref().map(|last| last.started);

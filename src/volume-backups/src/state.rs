@@ -36,6 +36,9 @@ pub struct State {
     pub placement: Option<Placement>,
     /// Which repositories are being deleted, unless it is those of this epoch.
     pub deleting: Option<String>,
+    /// The copies that were replaced before their dump was loaded, and so have no client's write.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unserved: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,9 @@ use barque_admin::volume_backups::{BackupLineage, ClaimBackups, ClaimLineage, Vo
 use barque_store::Snapshot;
 
 use crate::claims::Claim;
+use crate::copies::switch;
 use crate::findings::problems;
+use crate::inventory::Inventories;
 use crate::lineage::{Entry, Verdict};
 use crate::{loads, restores};
 
@@ -30,6 +32,14 @@ pub fn backup(claim: &Claim, entry: &Entry, is_left_behind: bool) -> VolumeBacku
     (shown.epoch, shown.parent, shown.verified) = (entry.location.epoch, entry.parent.clone(), entry.verified);
     backup.lineage = Some(shown);
     backup
+}
+
+fn has_fallback(snapshot: &Snapshot, claim: &Claim) -> bool {
+    let Some(volume) = claim.volume.as_ref().filter(|_| loads::has_failed(claim)) else { return false };
+    let is_in = |all: Inventories| {
+        all.of_volume(snapshot, volume.name()).is_some_and(|it| switch::fallback(&it, claim).is_some())
+    };
+    Inventories::of(snapshot).is_ok_and(is_in)
 }
 
 pub fn claim(snapshot: &Snapshot, claim: &Claim, now: i64) -> ClaimBackups {
@@ -61,6 +71,9 @@ pub fn claim(snapshot: &Snapshot, claim: &Claim, now: i64) -> ClaimBackups {
     shown.verification_failure = verification.failure.clone().or(corruption).or(lost);
     (shown.loading, shown.load_failures) = (claim.loading().map(str::to_owned), state.load.failures);
     (shown.has_loader, shown.is_anchor) = (loads::is_pending(snapshot, claim), claim.is_anchor());
+    shown.has_fallback = has_fallback(snapshot, claim);
+    shown.lacks_current_copy = claim.lacks_current_copy();
+    shown.is_switching = claim.current_copy().is_some_and(|current| current.from.is_some());
     view.lineage = Some(shown);
     view
 }

@@ -5,7 +5,9 @@
 
 use barque_admin::findings::Severity::{Info, Warning};
 use barque_admin::timeline::Kind;
+use barque_api::volume_copies::{CURRENT, Current};
 use barque_api::volume_move::{self, MOVE, Move};
+use barque_api::volume_restore::{Cause, Restore};
 use barque_apiserver::pipeline::releases::{Phase, RELEASES, Release};
 use barque_cluster_settings::versions::{self, VERSIONS, Version};
 use barque_runtime::fencing::{LEASES, Lease};
@@ -94,7 +96,26 @@ fn member(old: Option<&Record>, new: &Record) -> Decoded {
     Ok(Some(operation(format!("member {} was {verb}", new.name))))
 }
 
+/// The first record of a volume's copy, and one that its own node has made, change nothing for its users.
+fn current_copy(old: &Record, new: &Record) -> Option<Fact> {
+    let read = |volume: &Record| if mentions(volume, CURRENT) { Current::of(&volume.object_once()) } else { None };
+    let current = read(new).filter(|it| read(old).is_none_or(|old| old.identity != it.identity))?;
+    let [namespace, claim] = ["namespace", "name"].map(|field| new.text(&["spec", "claimRef", field]));
+    let failed = Restore::of(&new.object_once()).filter(|restore| restore.cause() == Some(Cause::LoadFailed));
+    let what = match (current.from, failed) {
+        (Some(from), Some(_)) => format!("went back to its copy {}, because a dump did not load", from.id),
+        (Some(from), None) => format!("was switched to its copy {} on {}", from.id, current.node),
+        (None, _) if current.is_elsewhere => format!("has a later copy than the one on {}", current.node),
+        (None, _) => return None,
+    };
+    Some(operation(format!("volume {namespace}/{claim} {what}")))
+}
+
 fn volume(old: &Record, new: &Record) -> Option<Fact> {
+    volume_move(old, new).or_else(|| current_copy(old, new))
+}
+
+fn volume_move(old: &Record, new: &Record) -> Option<Fact> {
     let read = |volume: &Record| if mentions(volume, MOVE) { Move::of(&volume.object_once()) } else { None };
     let Move { phase, from, to, .. } = read(new).filter(|it| read(old).is_none_or(|old| old.phase != it.phase))?;
     let verb = match phase {

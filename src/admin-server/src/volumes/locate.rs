@@ -1,19 +1,16 @@
-//! Where a volume's data really is. A restored cluster may not know of a move, or of its end.
+//! Asks nodes whether they have a volume's directory. Which copy that is, only its identity says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::network::abridged;
-use barque_api::node_volumes::{self, DIRECTORY, UNUSED};
-use barque_api::volume_move::Move;
-use barque_api::volume_restore::Restore;
+use barque_api::node_volumes::{self, UNUSED};
 use barque_api::{Object, Reason, StatusError};
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::{LocateRequest, Presence, VolumeLocation};
 use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
-use barque_volume_backups::RecoveryAdvice;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
@@ -24,8 +21,6 @@ use super::agents::{connect, refused};
 /// For one round over the agents.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const CONCURRENT_NODES: usize = 64;
-/// Volumes that get a finding each.
-const MAX_FINDINGS: usize = 10;
 
 type Located = Result<Vec<VolumeLocation>, StatusError>;
 
@@ -40,11 +35,11 @@ pub async fn on_node(nodes: &NodeStreams, node: &str, volume: &Object) -> Volume
     located.ok().and_then(|mut all| all.pop()).unwrap_or_default()
 }
 
-/// Whether a move's target has the data already, so that nothing may be copied over it. `begun_with` is the
-/// identity of the source's directory, once the move is recorded: its target was vacant then.
-pub fn has_arrived(source: &VolumeLocation, target: Presence, begun_with: Option<&str>) -> bool {
+/// For directories without identities: whether a move has left proof that it has put the data on this target.
+/// `begun_with` is the identity of the source's directory, once the move is recorded: its target was vacant then.
+pub fn was_moved(source: &VolumeLocation, target: Presence, begun_with: Option<&str>) -> bool {
     match (source.presence(), target) {
-        (Presence::Moved, Presence::Copy | Presence::Used) | (Presence::Absent, Presence::Used) => true,
+        (Presence::Moved, Presence::Copy | Presence::Used) => true,
         (Presence::Absent, Presence::Copy) => begun_with.is_some(),
         // Unless the volume has come back to the source since.
         (_, Presence::Used) => begun_with.is_some_and(|first| source.identity.is_empty() || source.identity == first),
@@ -71,53 +66,20 @@ fn all_of(requests: Vec<BoxFuture<'_, (String, Located)>>) -> BoxStream<'_, (Str
     futures::stream::iter(requests).buffer_unordered(CONCURRENT_NODES).boxed()
 }
 
-fn misplaced(volume: &Object, node: &str, is_deleted: bool, found_on: Option<&str>) -> Finding {
-    let [namespace, claim] = ["namespace", "name"].map(|field| volume.text(&["spec", "claimRef", field]));
-    let (place, remedy) = match found_on {
-        Some(other) => {
-            (format!(", but on {other}"), format!("run `barque volume move {claim} -n {namespace} --to {other}`"))
-        }
-        None if is_deleted => (
-            ", which is deleted".to_owned(),
-            format!("let the machine join again, or see `barque volume abandon --node {node}`"),
-        ),
-        None => (
-            String::new(),
-            "start the node that it was moved to, or mount its disk; see docs/applications/persistent-volumes.md"
-                .to_owned(),
-        ),
-    };
-    Finding::new(
-        Area::Storage,
-        format!("the data of claim {namespace}/{claim} is not on its node {node}{place}"),
-        remedy,
-    )
-    .coded("VolumeMissing", Severity::Critical)
-    .about(format!("{namespace}/{claim}"))
-    .shared_by([node])
-}
-
-/// The bound volumes whose nodes are deleted, or ready and without their data.
-pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot, advice: &RecoveryAdvice) -> Vec<Finding> {
-    let (mut volumes, mut missing) = (BTreeMap::<String, Vec<&Object>>::new(), Vec::new());
+/// The bound volumes whose nodes are ready and have no directory for them, and the finding about nodes that did not say.
+pub async fn absent(nodes: &NodeStreams, snapshot: &Snapshot) -> (BTreeSet<String>, Option<Finding>) {
+    let mut volumes = BTreeMap::<String, Vec<&Object>>::new();
     for volume in snapshot.list("persistentvolumes", None).map(|record| &**record.object()) {
-        let is_settled =
-            volume.text(&["status", "phase"]) == "Bound" && !volume.is_terminating() && Move::of(volume).is_none();
-        // Its restore is a finding of its own.
-        let is_settled = is_settled && !Restore::of(volume).is_some_and(|restore| restore.phase.holds_pods());
-        let Some(node) = node_volumes::node(volume).filter(|_| is_settled) else { continue };
-        match snapshot.find("nodes", "", node) {
-            Some(record) if is_ready(record) => volumes.entry(node.to_owned()).or_default().push(volume),
-            None if Restore::of(volume).is_none() => {
-                let absent = VolumeLocation { presence: Presence::Absent.into(), identity: String::new() };
-                missing.push((volume, node.to_owned(), absent));
-            }
-            _ => {}
+        let is_up = |node: &&str| snapshot.find("nodes", "", node).is_some_and(|record| is_ready(record));
+        if let Some(node) =
+            node_volumes::node(volume).filter(is_up).filter(|_| volume.text(&["status", "phase"]) == "Bound")
+        {
+            volumes.entry(node.to_owned()).or_default().push(volume);
         }
     }
     let names = |volumes: &[&Object]| volumes.iter().map(|it| it.name().to_owned()).collect::<Vec<_>>();
     let asked = volumes.iter().map(|(node, own)| (node.clone(), names(own))).collect();
-    let mut silent = Vec::new();
+    let (mut absent, mut silent) = (BTreeSet::new(), Vec::new());
     for (node, located) in ask_all(nodes, asked).await {
         match located {
             Err(error) if error.reason == Reason::NotImplemented => {}
@@ -126,49 +88,19 @@ pub async fn findings(nodes: &NodeStreams, snapshot: &Snapshot, advice: &Recover
                 for (volume, location) in volumes[&node].iter().zip(locations) {
                     let is_new = location.presence() == Presence::Absent && volume.annotation(UNUSED).is_some();
                     if !is_new && matches!(location.presence(), Presence::Absent | Presence::Moved | Presence::Lost) {
-                        missing.push((*volume, node.clone(), location));
+                        absent.insert(volume.name().to_owned());
                     }
                 }
             }
         }
     }
-    let mut found = Vec::new();
-    if !silent.is_empty() {
+    let unchecked = (!silent.is_empty()).then(|| {
         let problem = format!("the volumes on {} were not checked: no agent responds there", abridged(silent.clone()));
-        found.push(
-            Finding::new(Area::Storage, problem, "run `barque doctor` there")
-                .coded(Finding::NOT_CHECKED, Severity::Info)
-                .shared_by(silent),
-        );
-    }
-    if missing.len() > MAX_FINDINGS {
-        let problem = format!("{} more volumes are not on their nodes", missing.len() - MAX_FINDINGS);
-        let claim = |volume: &Object| ["namespace", "name"].map(|it| volume.text(&["spec", "claimRef", it])).join("/");
-        let rest = missing.drain(MAX_FINDINGS..).map(|(volume, ..)| claim(volume));
-        let finding = Finding::new(Area::Storage, problem, "see `barque volume list`");
-        found.push(finding.coded("VolumeMissing", Severity::Critical).shared_by(rest));
-    }
-    if !missing.is_empty() {
-        let wanted: Vec<String> = missing.iter().map(|(volume, ..)| volume.name().to_owned()).collect();
-        let others =
-            snapshot.list("nodes", None).filter(|it| is_ready(it) && it.object().annotation(DIRECTORY).is_some());
-        let asked = others.map(|it| (it.key().object.name.to_string(), wanted.clone())).collect();
-        let everywhere = ask_all(nodes, asked).await;
-        for (index, (volume, node, source)) in missing.iter().enumerate() {
-            let has_it = |located: &Located| {
-                let location = located.as_ref().ok().and_then(|all| all.get(index));
-                location.is_some_and(|it| has_arrived(source, it.presence(), None))
-            };
-            let other = everywhere.iter().find(|(_, located)| has_it(located));
-            let is_deleted = snapshot.find("nodes", "", node).is_none();
-            let mut finding = misplaced(volume, node, is_deleted, other.map(|(name, _)| name.as_str()));
-            if is_deleted && other.is_none() {
-                advice.add_to(&mut finding);
-            }
-            found.push(finding);
-        }
-    }
-    found
+        Finding::new(Area::Storage, problem, "run `barque doctor` there")
+            .coded(Finding::NOT_CHECKED, Severity::Info)
+            .shared_by(silent)
+    });
+    (absent, unchecked)
 }
 
 #[cfg(test)]
@@ -183,7 +115,8 @@ mod tests {
             // The backup is from before the move.
             (Moved, "", Used, None, true),
             (Moved, "", Copy, None, true),
-            (Absent, "", Used, None, true),
+            // The target may be a machine that was given up long ago.
+            (Absent, "", Used, None, false),
             // A cancelled move's copy is stale, and a lost disk may come back.
             (Absent, "", Copy, None, false),
             (Lost, "", Used, None, false),
@@ -197,7 +130,7 @@ mod tests {
             (Moved, "", Unknown, Some("1"), false),
         ] {
             let location = VolumeLocation { presence: source.into(), identity: identity.to_owned() };
-            assert_eq!(has_arrived(&location, target, begun_with), expected, "{location:?} {target:?} {begun_with:?}");
+            assert_eq!(was_moved(&location, target, begun_with), expected, "{location:?} {target:?} {begun_with:?}");
         }
     }
 }

@@ -17,18 +17,21 @@ use std::time::Duration;
 use barque_admin::operations::Kind;
 use barque_admin::routes::{CheckVolume, CleanUpVolume, CopyVolume, ListVolumes};
 use barque_admin::volumes::{Progress, VolumeList};
+use barque_api::volume_copies::{Current, new_id};
 use barque_api::volume_move::{Move, Phase};
 use barque_api::{Object, Reason, StatusError, node_volumes};
 use barque_apiserver::{Consistency, OwnAnswer, Pipeline, Router, User};
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::{Presence, VolumeLocation};
+use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
+use barque_volume_backups::MoveCopies;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use serde_json::json;
 
-pub(crate) use self::locate::findings;
+pub(crate) use self::locate::absent;
 use crate::operations::Operations;
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
@@ -69,24 +72,38 @@ impl VolumePaths {
         if volume.annotation(barque_api::volume_restore::RESTORE).is_some() {
             return Err(StatusError::bad_request("the volume has an unfinished restore; see `barque volume backups`"));
         }
+        if Current::of(&volume).is_some_and(|current| current.from.is_some()) {
+            return Err(StatusError::bad_request("the volume is switching to another of its copies"));
+        }
         let planned = steps::plan(&volume, target.object(), self.pipeline.world().new_uid())?;
-        if self.has_arrived(&snapshot, &volume, &planned, None).await {
+        if self.has_arrived(&snapshot, &volume, &planned, None).await? {
             return Ok(planned);
         }
         self.operations.admit(&snapshot, Kind::VolumeMove)?;
         steps::check(&self.nodes, &volume, planned).await
     }
 
-    async fn has_arrived(&self, snapshot: &Snapshot, volume: &Object, moving: &Move, begun_with: Option<&str>) -> bool {
+    async fn has_arrived(
+        &self,
+        snapshot: &Snapshot,
+        volume: &Object,
+        moving: &Move,
+        begun_with: Option<&str>,
+    ) -> Result<bool, StatusError> {
+        let source = snapshot.find("nodes", "", &moving.from);
+        let is_source_up = source.is_some_and(|node| is_ready(node));
+        if let Some(verdict) = MoveCopies::new(&self.nodes, volume, moving).has_arrived(is_source_up).await? {
+            return Ok(verdict);
+        }
         let target = locate::on_node(&self.nodes, &moving.to, volume).await.presence();
         if !matches!(target, Presence::Copy | Presence::Used) {
-            return false;
+            return Ok(false);
         }
-        let source = match snapshot.find("nodes", "", &moving.from) {
+        let source = match source {
             Some(_) => locate::on_node(&self.nodes, &moving.from, volume).await,
             None => VolumeLocation { presence: Presence::Absent.into(), identity: String::new() },
         };
-        locate::has_arrived(&source, target, begun_with)
+        Ok(locate::was_moved(&source, target, begun_with))
     }
 
     async fn copy(&self, _: &User, request: CopyVolume) -> Result<OwnAnswer, StatusError> {
@@ -105,10 +122,13 @@ impl VolumePaths {
         }
         let (nodes, copied) = (Arc::clone(&self.nodes), Arc::new(AtomicU64::new(0)));
         let work = match wanted.phase {
-            Phase::Copying if self.has_arrived(&snapshot, &volume, &wanted, Some(&wanted.from_identity)).await => {
+            Phase::Copying if self.has_arrived(&snapshot, &volume, &wanted, Some(&wanted.from_identity)).await? => {
                 std::future::ready(Ok(())).boxed()
             }
-            Phase::Copying => steps::copy(nodes, volume, wanted, Arc::clone(&copied)).boxed(),
+            Phase::Copying => {
+                let id = new_id(&self.pipeline.world().new_uid());
+                steps::copy(nodes, volume, wanted, id, Arc::clone(&copied)).boxed()
+            }
             // Its directory went with the machine.
             Phase::Switched if snapshot.find("nodes", "", &wanted.from).is_none() => std::future::ready(Ok(())).boxed(),
             Phase::Switched => steps::remove_source(nodes, volume, wanted).boxed(),

@@ -12,6 +12,7 @@ use barque_api::{Object, StatusError};
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::archive_part::Kind;
 use barque_proto::v1::{ArchivePart, LocalVolume, MoveSource, MoveTarget, Presence, SourceCheck};
+use barque_volume_backups::MoveCopies;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -60,6 +61,7 @@ async fn confirm(nodes: &NodeStreams, node: &str, volume: LocalVolume) -> Result
 /// Asks both agents whether a planned move can work, and completes it.
 pub async fn check(nodes: &NodeStreams, volume: &Object, planned: Move) -> Result<Move, StatusError> {
     let source = confirm(nodes, &planned.from, local_volume(volume, &planned.from_path)).await?;
+    MoveCopies::new(nodes, volume, &planned).check_source().await?;
     let mut agent = connect(nodes, &planned.to).await?;
     let target = agent.check_target(local_volume(volume, &planned.to_path)).await;
     let available = target.map_err(|status| refused(&planned.to, &status))?.into_inner().available_bytes;
@@ -80,14 +82,17 @@ fn target_of(volume: &Object, moving: &Move) -> MoveTarget {
     MoveTarget { volume, move_id: moving.id.clone(), attempt: moving.attempt }
 }
 
-/// Relays the source's archive to the target, and counts its bytes in `copied`.
+/// Relays the source's archive to the target, and counts its bytes in `copied`. The copy gets the id `copy_id`.
 pub async fn copy(
     nodes: Arc<NodeStreams>,
     volume: Object,
     moving: Move,
+    copy_id: String,
     copied: Arc<AtomicU64>,
 ) -> Result<(), StatusError> {
     let (from, to) = (moving.from.as_str(), moving.to.as_str());
+    let copies = MoveCopies::new(&nodes, &volume, &moving);
+    copies.check_source().await?;
     let mut source = connect(&nodes, from).await?;
     let mut target = connect(&nodes, to).await?;
     // The source accepts first, because the target then removes an earlier attempt's copy.
@@ -113,7 +118,8 @@ pub async fn copy(
         let imported = target.import(ReceiverStream::new(input)).await;
         imported.map(drop).map_err(|status| refused(to, &status))
     };
-    tokio::try_join!(relay, import).map(drop)
+    tokio::try_join!(relay, import)?;
+    copies.identify_target(copy_id).await
 }
 
 /// Deletes the source's directory after the switch.
@@ -123,6 +129,10 @@ pub async fn remove_source(nodes: Arc<NodeStreams>, volume: Object, moving: Move
     let is_superseded =
         source.presence() == Presence::Moved || !["", &moving.from_identity].contains(&&*source.identity);
     if is_superseded || on_node(&nodes, &moving.to, &volume).await.presence() == Presence::Moved {
+        return Ok(());
+    }
+    // The leader sets the source aside instead.
+    if MoveCopies::new(&nodes, &volume, &moving).is_overtaken().await? {
         return Ok(());
     }
     confirm(&nodes, &moving.to, local_volume(&volume, &moving.to_path)).await?;

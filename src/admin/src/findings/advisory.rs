@@ -3,7 +3,7 @@
 use super::{Health, Severity};
 
 /// The other info findings have always failed the check, and scripts wait for them to end.
-const HINTS: [&str; 4] = ["BackupsLeftBehind", "DataOutsideClaims", "FailoverBlocked", "NodeUnreliable"];
+const HINTS: [&str; 5] = ["BackupsLeftBehind", "DataOutsideClaims", "FailoverBlocked", "NodeUnreliable", "VolumeCopy"];
 /// These mean no outage unless they are critical, as when a workload has no replica left.
 const EARLY_WARNINGS: [&str; 8] = [
     "NoCapacity",
@@ -28,7 +28,7 @@ impl Health {
             let code = finding.code.as_str();
             finding.advisory = match finding.severity {
                 Severity::Info => HINTS.contains(&code),
-                Severity::Warning if code == "MasterCpuShort" => true,
+                Severity::Warning if ["MasterCpuShort", "VolumeCopyUndecided"].contains(&code) => true,
                 Severity::Warning if LATER_WARNINGS.contains(&code) => generation < LATER_GENERATION,
                 Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
                 Severity::Critical => false,

@@ -41,6 +41,7 @@ const WORKLOAD_FAULTS: &[&str] = &[
     "UniquePodsBlocked",
     "VolumeBackupProblem",
     "VolumeMissing",
+    "VolumeSwitching",
     "VolumeUnavailable",
 ];
 

@@ -120,7 +120,9 @@ impl Mover<'_> {
                 other => VolumeError::Unfinished(Box::new(other)),
             })?;
         }
-        self.output.note(&format!("Deleting the old directory on node {}", moving.from));
+        if !moving.from_identity.is_empty() {
+            self.output.note(&format!("Deleting the old directory on node {}", moving.from));
+        }
         let removed = self.step_when_idle(&moving).await;
         removed.map_err(|error| VolumeError::SourceRemains { node: moving.from.clone(), source: Box::new(error) })?;
         self.record(Some(&moving), None).await
@@ -137,7 +139,7 @@ impl Mover<'_> {
         let request = || CheckVolume { name: self.volume_name().to_owned(), body: CheckMove { to: to.to_owned() } };
         let moving = in_turn(self.output, async || self.remote.call(request()).await).await?.body;
         if moving.from_identity.is_empty() {
-            self.output.note(&format!("Node {to} has the data from an earlier move, so nothing is copied"));
+            self.output.note(&format!("Node {to} has the data from an earlier move or restore, so nothing is copied"));
         }
         for pod in self.running_pods().await? {
             self.evict(&pod, true).await?;
@@ -151,7 +153,10 @@ impl Mover<'_> {
         let moving = Move { attempt: earlier.attempt + 1, ..earlier.clone() };
         self.record(Some(&earlier), Some(&moving)).await?;
         self.stop_pods(&moving).await?;
-        self.output.note(&format!("Copying and verifying the data from node {} to node {}", moving.from, moving.to));
+        if !moving.from_identity.is_empty() {
+            self.output
+                .note(&format!("Copying and verifying the data from node {} to node {}", moving.from, moving.to));
+        }
         self.step_when_idle(&moving).await?;
         let switched = Move { phase: Phase::Switched, ..moving.clone() };
         self.record(Some(&moving), Some(&switched)).await?;

@@ -2,6 +2,7 @@
 //! All that it decides is in pure modules; this one and those below it only read, call and write.
 
 mod catalogs;
+mod copies;
 mod nodes;
 mod relocations;
 mod volumes;
@@ -43,7 +44,8 @@ impl Duty for VolumeBackups {
 
     async fn run(&self, context: DutyContext) {
         let (nodes, sent, paused, joined) = Default::default();
-        drive(Controller { master: self, nodes, sent, paused, joined }, &context).await;
+        let backups = drive(Controller { master: self, nodes, sent, paused, joined }, &context);
+        tokio::join!(backups, drive(copies::Controller::new(self), &context));
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_api::StatusError;
+use barque_api::volume_copies::new_id;
 use barque_api::volume_restore::Phase;
 use barque_process::errors::chain;
 use barque_proto::v1::agent_backup_jobs_client::AgentBackupJobsClient;
@@ -80,6 +81,9 @@ impl Controller<'_> {
                 Ok(mut message) => {
                     // A restore goes from copying to replacing.
                     message.task.get_or_insert_default().work.clone_from(&job.work);
+                    if message.copies.is_none() && matches!(job.kind, Kind::Restore(_)) {
+                        message.copies = Some(jobs::restore_copies(snapshot, claims, claim, &job.node));
+                    }
                     self.sent.insert(job.id.clone(), message);
                     by_node.entry(job.node.clone()).or_default().push((claim, job));
                 }
@@ -154,7 +158,7 @@ impl Controller<'_> {
             return Ok(());
         };
         let failure = report.map_or(Failure::Other, BackupJobState::failure);
-        let running = BackupTaskState::default();
+        let (running, copy) = (BackupTaskState::default(), report.ok().and_then(reports::copy_in));
         let report = report.map(|state| state.task.as_ref().unwrap_or(&running));
         let next = restores::after(&restore, report, failure)
             .map(|next| restores::checked(snapshot, claim, restore.phase, next));
@@ -166,7 +170,11 @@ impl Controller<'_> {
             let backup = restores::backup_of(claim, &restore);
             info!(namespace, claim = claim.name(), ?phase, backup, "a volume's restore has advanced");
             // In one write, so that no Pod is ready before its dump is loaded.
-            let next = loads::marked(claim, restores::with(volume, next.as_ref()));
+            let next = match &next {
+                Some(next) => next.applied_to(volume),
+                None => restores::ended(volume, copy, new_id(&context.world.new_uid())),
+            };
+            let next = loads::marked(claim, next);
             write(context, VOLUMES, volume, WriteKind::Update(next)).await?;
         }
         Ok(())

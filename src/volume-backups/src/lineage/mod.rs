@@ -13,6 +13,7 @@ mod retention;
 mod succession;
 
 use barque_admin::volume_backups::VolumeBackup;
+use barque_api::volume_copies::Identity;
 use serde::{Deserialize, Serialize};
 
 pub use self::choice::Choice;
@@ -128,8 +129,16 @@ pub struct Unloaded {
     pub is_in_volume: bool,
     /// A restore command may load it. That ends once clients may have written without it.
     pub is_automatic: bool,
-    /// The head before it, if the restore has left the files as they were.
+    /// The head before it, to which the claim returns if its former data does.
     pub former_head: Option<String>,
+    /// The ids of the node-local copy that waits for it, and of the one that was in service before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_copy: Option<String>,
+    /// The claim has had a Pod that does not wait for the load, and so may have written to that copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
     /// Of a restore in place, which fails for good when none is left. A volume that had no data has no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts_left: Option<u32>,
@@ -163,6 +172,10 @@ pub struct Lineage {
     /// The bucket has changed since the last backup. It may have snapshots that this cluster has removed from another.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub expects_unknown: bool,
+    /// The names and current copies of the last node-local volumes with the claim's name, the latest first.
+    /// A restored cluster so learns of a later copy whose node is gone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<(String, Identity)>,
 }
 
 impl Lineage {
@@ -249,14 +262,21 @@ impl Lineage {
 
     /// The claim has been given the data of a backup. What followed that one is left behind.
     pub fn restored(&mut self, claim_uid: &str, entry: Entry, unloaded: Option<Unloaded>) {
-        self.follow(claim_uid);
         self.entries.retain(|it| it.owner.is_none());
-        (self.head, self.unloaded) = (Some(entry.id().to_owned()), unloaded);
+        let id = entry.id().to_owned();
         match self.entries.iter_mut().find(|it| it.id() == entry.id()) {
             // Somebody has asked for it by name, if it was not good.
             Some(known) => known.verdict = Verdict::Good,
             None => self.entries.insert(0, Entry { parent: None, verdict: Verdict::Good, ..entry }),
         }
+        self.return_to(claim_uid, &id);
+        self.unloaded = unloaded;
+    }
+
+    /// The claim's data descends from this backup again.
+    pub fn return_to(&mut self, claim_uid: &str, id: &str) {
+        self.follow(claim_uid);
+        self.head = Some(id.to_owned());
         let line: Vec<String> = self.line().map(|it| it.id().to_owned()).collect();
         for entry in self.entries.iter_mut().filter(|it| line.contains(&it.backup.id)) {
             (entry.is_given_up, entry.days_behind) = (false, 0);

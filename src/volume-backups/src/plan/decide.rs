@@ -1,20 +1,20 @@
 //! Turns what the bucket has into the plan. Pure.
 
 use barque_api::k8s_openapi::api::core::v1::PodSpec;
-use barque_api::volume_restore::{Phase, Restore};
+use barque_api::volume_restore::{Phase, Restore, SOURCE_GROUP, SOURCE_KIND};
 use barque_api::{Object, node_volumes, volume_move};
 use barque_store::tables::DecodeError;
 use barque_store::{Draft, Key, Op, Snapshot};
 use serde_json::json;
 
 use super::{Action, PlanRequest, Planned, RestorePlan, copy};
-use crate::claims::{Claim, VOLUMES, command};
+use crate::claims::{CLAIMS, Claim, VOLUMES, command};
 use crate::lineage::Entry;
 use crate::placement::ZONE;
 use crate::state::Placement;
 use crate::{restores, uncovered};
 
-/// A claim with a volume, and what the bucket has said about it.
+/// A claim, and what the bucket has said about it.
 pub struct Surveyed {
     before: Claim,
     pub claim: Claim,
@@ -149,6 +149,39 @@ fn warnings(found: &Surveyed, action: Action) -> Vec<String> {
     all
 }
 
+/// A claim that had no volume at the cluster's backup may have got one since, and backups.
+fn plan_pending(snapshot: &Snapshot, found: &Surveyed, plan: &mut RestorePlan) {
+    let (claim, Some(object)) = (&found.claim, found.claim.object.as_deref()) else { return };
+    let name = format!("{}/{}", claim.namespace(), claim.name());
+    plan.problems.extend(problem(found, false).map(|why| format!("claim {name}: {why}")));
+    let Some(entry) = &found.entry else { return };
+    let class = snapshot.find("storageclasses.storage.k8s.io", "", object.text(&["spec", "storageClassName"]));
+    let is_local = class.is_some_and(|class| class.object().text(&["provisioner"]) == node_volumes::PROVISIONER);
+    if !is_local || claim.choice().is_some() || !object.text(&["spec", "volumeName"]).is_empty() {
+        let restore = command(claim, "restore", &format!(" --backup {} --yes", entry.id()));
+        plan.warnings.push(format!(
+            "claim {name}: it had no volume at the cluster's backup, so it starts without its later data. \
+             Once its Pod has started, run {restore}"
+        ));
+        return;
+    }
+    let source =
+        json!({"apiGroup": SOURCE_GROUP, "kind": SOURCE_KIND, "name": format!("{}@{}", claim.name(), entry.id())});
+    let mut object = object.clone();
+    object.set(&["spec", "dataSource"], source.clone());
+    object.set(&["spec", "dataSourceRef"], source);
+    plan.changes.push(Op::Put(Key::new(CLAIMS, claim.namespace(), claim.name()), Draft::encode(&object)));
+    plan.changes.extend(claim.writes(&found.before));
+    let backup = Some(entry.backup.clone());
+    plan.claims.push(Planned {
+        claim: name,
+        node: None,
+        action: Action::Restore,
+        backup,
+        bytes_read: found.bytes_read,
+    });
+}
+
 pub fn plan(snapshot: &Snapshot, request: &PlanRequest, all: Vec<Surveyed>) -> Result<RestorePlan, DecodeError> {
     let mut plan = RestorePlan {
         now: request.now,
@@ -169,7 +202,10 @@ pub fn plan(snapshot: &Snapshot, request: &PlanRequest, all: Vec<Surveyed>) -> R
         plan.warnings.push(warning.to_owned());
     }
     for mut found in all {
-        let Some(mut volume) = found.claim.volume.as_deref().cloned() else { continue };
+        let Some(mut volume) = found.claim.volume.as_deref().cloned() else {
+            plan_pending(snapshot, &found, &mut plan);
+            continue;
+        };
         let (action, name) =
             (action(snapshot, request, &found), format!("{}/{}", found.claim.namespace(), found.claim.name()));
         let node = node_volumes::node(&volume).filter(|_| action != Action::Keep).map(str::to_owned);

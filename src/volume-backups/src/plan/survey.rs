@@ -27,9 +27,10 @@ enum SurveyError {
 }
 
 pub(super) async fn all(request: &PlanRequest, claims: &[Claim]) -> Vec<Surveyed> {
-    let mut all: Vec<Surveyed> = claims.iter().filter(|it| it.volume.is_some()).cloned().map(Surveyed::new).collect();
+    let mut all: Vec<Surveyed> = claims.iter().filter(|it| it.object.is_some()).cloned().map(Surveyed::new).collect();
     let may_have = |it: &Claim| (it.is_enabled && it.policy.is_wanted) || wanted(claims, it).is_some();
-    let is_asked = |claim: &Claim| may_have(claim) && (request.reads_data || is_lost(request, claim));
+    let is_asked =
+        |claim: &Claim| may_have(claim) && (request.reads_data || claim.volume.is_none() || is_lost(request, claim));
     let mut asked: Vec<&mut Surveyed> = all.iter_mut().filter(|it| is_asked(&it.claim)).collect();
     // A bucket that is down must not delay the restore of the masters by a timeout for each claim.
     let mut outage: Option<String> = None;

@@ -1,5 +1,6 @@
 //! `/barque/v1/volume-backups`. A user needs the rights that would do the same to the claim by other means.
 
+pub mod copies;
 mod forget;
 
 use std::io;
@@ -40,10 +41,10 @@ fn unavailable(error: &dyn std::error::Error) -> StatusError {
 }
 
 /// The claims of one namespace that a user may see, as of now.
-struct Scope {
-    snapshot: Arc<Snapshot>,
-    claims: Vec<Claim>,
-    is_admin: bool,
+pub struct Scope {
+    pub snapshot: Arc<Snapshot>,
+    pub claims: Vec<Claim>,
+    pub is_admin: bool,
 }
 
 impl Scope {
@@ -59,6 +60,45 @@ impl Scope {
         let found =
             found.ok_or_else(|| StatusError::new(Reason::NotFound, format!("the namespace has no backup {id:?}")))?;
         relocation::obstacle(found.1).map_or(Ok(found), |why| Err(refused(why)))
+    }
+
+    /// The claim's volume, and the restore that a request begins on it.
+    pub fn plan_restore<'a>(
+        &self,
+        claim: &'a Claim,
+        request: &RestoreRequest,
+        id: String,
+    ) -> Result<(&'a Object, Restore), StatusError> {
+        // The leader chooses that one, because it may have to read the bucket first.
+        let takes_current = request.abandon && request.backup.is_empty();
+        let source = if takes_current { claim } else { self.source(&request.backup)?.0 };
+        let volume = claim.volume.as_ref().ok_or_else(|| {
+            refused(format!("{}. This claim has no volume yet: start its Pod, and try again", restores::ONLY_DUMPS))
+        })?;
+        if !claim.is_local() {
+            let has_loader = !loads::loaders(&self.snapshot, claim).is_empty();
+            if request.abandon || !has_loader || !self.source(&request.backup)?.1.is_dump() {
+                return Err(refused(restores::ONLY_DUMPS));
+            }
+            let node = claim.node(&self.snapshot).and_then(|node| claims::check_jobs(&self.snapshot, &node));
+            node.map_err(|why| refused(format!("no node can load the dump: {why}")))?;
+        }
+        let phase = first_phase(self, claim, volume, request.abandon)?;
+        if source.record.is_deleting {
+            return Err(refused("the backup is being deleted"));
+        }
+        let mut restore = Restore::new(id, phase, source.repository.clone());
+        if !takes_current {
+            restore.backup = Some(request.backup.clone());
+        } else if claim.is_anchor() || claim.restore().is_some_and(|it| it.repository.is_empty()) {
+            restore.repository.clear();
+        } else {
+            restore.of_claim = claim.uid().map(str::to_owned);
+            if let Some(begun) = claim.restore().filter(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling)) {
+                (restore.repository, restore.backup) = (begun.repository, begun.backup);
+            }
+        }
+        Ok((volume, restore))
     }
 }
 
@@ -149,6 +189,9 @@ impl VolumeBackups {
             if !claim.holds_data() {
                 return Err(refused("no Pod has used the claim yet, or it is being deleted"));
             }
+            if claim.lacks_current_copy() {
+                return Err(refused("its node does not have its current copy; see `barque cluster status`"));
+            }
             if claim.is_in_transit() || claim.record.is_deleting {
                 return Err(refused("the claim is being moved or restored, or its backups are being deleted"));
             }
@@ -234,36 +277,14 @@ impl VolumeBackups {
                 format!("there is no claim {name:?}; to create it from the backup, pass --to {name} instead of --yes");
             StatusError::new(Reason::NotFound, why)
         })?;
-        // The leader chooses that one, because it may have to read the bucket first.
-        let takes_current = request.body.abandon && request.body.backup.is_empty();
-        let source = if takes_current { claim } else { scope.source(&request.body.backup)?.0 };
-        let volume = claim.volume.as_ref().ok_or_else(|| {
-            refused(format!("{}. This claim has no volume yet: start its Pod, and try again", restores::ONLY_DUMPS))
-        })?;
+        let (volume, restore) = scope.plan_restore(claim, &request.body, self.pipeline.world().new_uid())?;
         if !claim.is_local() {
-            self.check_load(&scope, claim, &request.body)?;
+            self.check_load(claim)?;
         }
-        let phase = first_phase(&scope, claim, volume, request.body.abandon)?;
-        if source.record.is_deleting {
-            return Err(refused("the backup is being deleted"));
-        }
-        let is_empty =
-            takes_current && (claim.is_anchor() || claim.restore().is_some_and(|it| it.repository.is_empty()));
-        if !is_empty {
-            self.access(&scope.snapshot, &source.repository, Location::FIRST)
+        if !restore.repository.is_empty() {
+            self.access(&scope.snapshot, &restore.repository, Location::FIRST)
                 .await
                 .map_err(|error| refused(chain(&error)))?;
-        }
-        let mut restore = Restore::new(self.pipeline.world().new_uid(), phase, source.repository.clone());
-        if is_empty {
-            restore.repository.clear();
-        } else if takes_current {
-            restore.of_claim = claim.uid().map(str::to_owned);
-            if let Some(begun) = claim.restore().filter(|it| matches!(it.phase, Phase::Awaiting | Phase::Filling)) {
-                (restore.repository, restore.backup) = (begun.repository, begun.backup);
-            }
-        } else {
-            restore.backup = Some(request.body.backup);
         }
         self.update(restore.applied_to(volume)).await?;
         info!(
@@ -279,14 +300,8 @@ impl VolumeBackups {
     }
 
     /// The files of a volume that is not node-local cannot be replaced in one step, but its Pod can load a dump.
-    fn check_load(&self, scope: &Scope, claim: &Claim, request: &RestoreRequest) -> Result<(), StatusError> {
-        let has_loader = !loads::loaders(&scope.snapshot, claim).is_empty();
-        if request.abandon || !has_loader || !scope.source(&request.backup)?.1.is_dump() {
-            return Err(refused(restores::ONLY_DUMPS));
-        }
+    fn check_load(&self, claim: &Claim) -> Result<(), StatusError> {
         self.check_inherited(claim)?;
-        let node = claim.node(&scope.snapshot).and_then(|node| claims::check_jobs(&scope.snapshot, &node));
-        node.map_err(|why| refused(format!("no node can load the dump: {why}")))?;
         claim.state.load.task.as_ref().map_or(Ok(()), |_| Err(refused("another restore of the claim is in progress")))
     }
 
@@ -352,6 +367,9 @@ fn first_phase(scope: &Scope, claim: &Claim, volume: &Object, abandon: bool) -> 
         let ready = node_volumes::node(volume)
             .filter(|node| scope.snapshot.find("nodes", "", node).is_some_and(|it| is_ready(it)));
         return ready.map_or(Ok(Phase::Unplaced), |node| Err(refused(format!("node {node} is Ready"))));
+    }
+    if claim.current_copy().is_some_and(|current| current.from.is_some()) {
+        return Err(refused("the claim is switching to another of its copies"));
     }
     match present {
         // The volume has no data yet, and gets that of another backup.

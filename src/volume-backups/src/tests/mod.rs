@@ -1,5 +1,6 @@
 //! Snapshots in; tasks, steps and findings out.
 
+mod accidents;
 mod buckets;
 mod dead_nodes;
 mod lines;
@@ -288,4 +289,19 @@ fn a_claims_own_backup_comes_before_the_source_that_it_was_being_filled_from() {
         restores::checked(&cluster.snapshot, &claim, Phase::Copying, restore(Phase::Switching)).phase,
         Phase::Failed
     );
+}
+
+#[test]
+fn a_scheduled_backup_waits_for_a_starting_pod_with_backup_commands() {
+    let mut cluster = Cluster::new();
+    cluster.claim("data", json!({}), json!({NODE: "a"}));
+    cluster.pod("db", "data", "a");
+    cluster.edit("pods", "ns", "db", |pod| {
+        pod["metadata"]["creationTimestamp"] = json!("2027-01-15T08:00:00Z");
+        pod["metadata"]["annotations"] = json!({"barque.dev/backup-command": "dump"});
+    });
+    assert_eq!(cluster.tasks(NOW + 5), "");
+    assert_eq!(cluster.clone().tasks(NOW + 60), "data@a");
+    cluster.edit("pods", "ns", "db", |pod| pod["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]));
+    assert_eq!(cluster.tasks(NOW + 5), "data@a");
 }

@@ -140,3 +140,24 @@ fn claims_that_pods_link_go_to_one_node() {
     cluster.put("pods", "ns", "app", json!({"spec": {"volumes": volumes}}));
     assert_eq!(nodes(&cluster), "aa");
 }
+
+#[test]
+fn a_claim_that_the_clusters_backup_caught_pending_gets_its_later_data() {
+    let (mut site, mut bucket) = (super::site::Site::new(5, false), super::site::Bucket::default());
+    let (mut pending, id) = (site.cluster.clone(), site.back_up(&mut bucket, super::site::Fault::None));
+    pending.put("storageclasses.storage.k8s.io", "", "local", json!({"provisioner": node_volumes::PROVISIONER}));
+    for (class, expected) in
+        [("local", format!("ns/data gets backup {id}")), ("nfs", "! claim ns/data: it had no volume".to_owned())]
+    {
+        pending.put(CLAIMS, "ns", "data", json!({"spec": {"storageClassName": class}}));
+        let mut found = crate::plan::decide::Surveyed::new(pending.all().remove(0));
+        found.claim.inherit(0, Some(site.claim().state.lineage));
+        found.entry = crate::plan::decide::wanted(&[], &found.claim);
+        let plan = crate::plan::decide::plan(&pending.snapshot, &crate::PlanRequest::default(), vec![found]).unwrap();
+        assert!(plan.to_string().contains(&expected), "{plan}");
+        let mut restored = pending.snapshot.clone();
+        plan.changes().iter().for_each(|op| restored.stage(op));
+        let source = restored.find(CLAIMS, "ns", "data").unwrap().text(&["spec", "dataSourceRef", "name"]);
+        assert_eq!(source == format!("data@{id}"), class == "local");
+    }
+}

@@ -132,10 +132,10 @@ impl ClusterPaths {
         if let Some(finding) = health.findings.iter_mut().find(|it| it.code == conditions::NOT_READY) {
             advice.add_to(finding);
         }
-        let (refused, network, volumes, former, ()) = tokio::join!(
+        let (refused, network, (absent, unchecked), former, ()) = tokio::join!(
             handshakes::refused(&tls, status, &snapshot),
             self.inspect_network(),
-            crate::volumes::findings(&self.nodes, &snapshot, &advice),
+            crate::volumes::absent(&self.nodes, &snapshot),
             barque_restore::former_masters::running(&snapshot, &members, &ca, self.world.now()),
             self.add_masters_findings(health, status, depth),
         );
@@ -163,7 +163,11 @@ impl ClusterPaths {
         };
         let is_rolling = is_rolling(health);
         health.findings.extend(faults.iter().map(|fault| lines::of_network(fault, is_rolling)));
-        health.findings.extend(volumes);
+        health.findings.extend(unchecked);
+        match barque_volume_backups::copy_findings(&snapshot, &config, &advice, &absent, now) {
+            Ok(findings) => health.findings.extend(findings),
+            Err(error) => health.findings.push(undecodable(Area::Storage, &error)),
+        }
         let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);
         health.summary.extend(summary.map(|line| (Area::VolumeBackups, line)));
         health.findings.extend(findings);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::volume_copies::Current;
 use barque_api::volume_move::Move;
 use barque_api::volume_restore::Restore;
 use barque_scheduler::node::{NodeInfo, TaintInfo};
@@ -70,6 +71,7 @@ impl<'a> Claim<'a> {
         self.volume.map(|it| it.object_once()).is_some_and(|volume| {
             Move::of(&volume).is_some_and(|it| it.holds_pods_on(&it.to))
                 || Restore::of(&volume).is_some_and(|it| it.phase.holds_pods())
+                || Current::of(&volume).is_some_and(|current| current.from.is_some())
         })
     }
 
