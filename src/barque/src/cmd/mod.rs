@@ -11,6 +11,7 @@ mod current_project;
 pub mod dns_server;
 pub mod doctor;
 pub mod drill;
+mod dump_trial;
 mod files;
 pub mod generate;
 pub mod image;

@@ -1,4 +1,4 @@
-//! Says what reading a dump back does not show. `barque volume verify` and the restore drill load none.
+//! Says what reading a dump back does not show. Only a restore drill with `--load-dumps` loads one.
 
 use barque_admin::network::abridged;
 use barque_admin::volume_backups::VolumeBackup;
@@ -11,6 +11,7 @@ pub fn note<'a>(read: impl IntoIterator<Item = (String, &'a VolumeBackup)>) -> O
     let (namespace, name) = claims.first()?.split_once('/')?;
     Some(format!(
         "Dumps were read but not loaded, so a restore may still fail: {}.\n\
+         To load them in scratch Pods, run the restore drill with --load-dumps.\n\
          To prove one, run `barque volume restore {name} -n {namespace} --to {name}-trial`, and mount that claim in a \
          Pod that has the restore command; see docs/operate/volume-backups.md#prove-that-a-dump-loads",
         abridged(claims.iter().cloned())
@@ -33,5 +34,6 @@ mod tests {
         let text = note(read.map(|(claim, backup)| (claim.to_owned(), backup))).unwrap();
         assert!(text.contains("not loaded, so a restore may still fail: shop/db, wiki/db.\n"), "{text}");
         assert!(text.contains("`barque volume restore db -n shop --to db-trial`"), "{text}");
+        assert!(text.contains("--load-dumps"), "{text}");
     }
 }
