@@ -137,7 +137,18 @@ async fn a_claim_goes_back_only_on_request(site: &Site) {
     assert_eq!(site.sh("h1", "cat /var/lib/barque-agent/volumes/*/rows").await.ok(), "first\n");
     site.sh("h1", &format!("{KUBECTL} delete pvc copy; {}", exec("files", "grep second /data/rows"))).await.ok();
     site.sh("h1", "barque volume restore files --yes").await.ok();
-    site.until("h1", &exec("files", "grep first /tmp/at-start && echo third >/data/rows")).await;
+    site.until("h1", &exec("files", "grep first /tmp/at-start")).await;
+    site.until("h1", "barque volume list | grep 'default/files .*Superseded .*in no backup'").await;
+    site.refused("h1", "barque volume restore files --undo", "pass --yes").await;
+    for rows in ["second", "first"] {
+        site.sh("h1", "barque volume restore files --undo --yes").await.ok();
+        site.until("h1", &exec("files", &format!("grep {rows} /tmp/at-start"))).await;
+    }
+    let advised =
+        "barque cluster status | grep -A1 'default/files has a copy' | grep -o 'barque volume delete-copy [^`]*'";
+    site.sh("h1", &format!("$({advised}); ! {advised}")).await.ok();
+    site.until("h2", "! grep -r second /var/lib/barque-agent/volumes").await;
+    site.sh("h1", &exec("files", "echo third >/data/rows")).await.ok();
     let script = "stat -c %u /data /data/rows; readlink /data/link";
     assert_eq!(site.sh("h1", &exec("files", script)).await.ok(), "1234\n1234\n/etc\n");
 
@@ -189,6 +200,31 @@ async fn passwords_follow_the_key_in_the_bucket(site: &Site) {
     restic_alone_reads_the_dump(site).await;
     let drill = site.sh("h1", "barque drill --restore --recovery-key recovery.key").await.ok();
     assert_has(&drill, "default/files: ");
+    assert_has(&drill, "run the restore drill with --load-dumps");
+    the_drill_loads_dumps(site).await;
+}
+
+async fn the_drill_loads_dumps(site: &Site) {
+    site.step("a drill loads the dump that has a restore command, and deletes what a killed one has left");
+    let metadata = json!({"name": "dump-trial-old", "labels": {"barque.dev/dump-trial": "dump-trial-old"}});
+    let leftover = json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata,
+        "spec": {"podSelector": {"matchLabels": metadata["labels"]}},
+    });
+    site.sh("h1", &format!("echo '{leftover}' | {KUBECTL} create --validate=false -f -")).await.ok();
+    let production = format!("{KUBECTL} get pods,pvc,pv,networkpolicies -o name | grep -v dump-trial-old");
+    let before = site.sh("h1", &production).await.ok();
+
+    let drill = site.sh("h1", "barque drill --restore --load-dumps --recovery-key recovery.key").await;
+    let printed = drill.stdout.clone();
+    assert_has(&drill.fails(), "these dumps were not loaded: default/db\n");
+    assert_has(&printed, "default/loader: loaded ");
+    assert_has(&printed, "no Pod of the claim names a barque.dev/restore-command");
+    assert!(!printed.contains("drill passed"), "{printed}");
+
+    site.until("h1", &format!("! {KUBECTL} get pods,pvc,pv,networkpolicies | grep dump-trial")).await;
+    let after = site.sh("h1", &production).await.ok();
+    assert!(after.lines().all(|name| before.contains(name)), "{before}\n{after}");
 }
 
 /// No other machine has these images, and no registry.

@@ -270,7 +270,8 @@ fn details(Finding { code, remedy, impact, severity, since, advisory, .. }: &Fin
     text.extend((!impact.is_empty()).then(|| format!("  affects: {impact}\n")));
     text.extend(since.as_ref().map(|since| format!("  {severity}, since {since}\n")));
     if *advisory {
-        let is_always = *severity == Severity::Info || code == "MasterCpuShort";
+        let is_always =
+            *severity == Severity::Info || ["MasterCpuShort", "VolumeCopyUndecided"].contains(&code.as_str());
         let until = if is_always { "" } else { " until you opt in; see `barque cluster config defaults`" };
         let _ = writeln!(text, "  advisory: --check ignores it{until}");
     }

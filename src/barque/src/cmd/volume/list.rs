@@ -9,6 +9,7 @@ use barque_operations::volume::VolumeError;
 use clap::Args;
 use serde_json::json;
 
+use super::copies;
 use crate::cmd::claim_backups;
 use crate::cmd::output::{Output, bytes, table};
 
@@ -25,16 +26,22 @@ pub struct ListArgs {
 pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(), VolumeError> {
     let mut list = remote.call(ListVolumes {}).await?.body;
     let backups = claim_backups::fetch_if_served(remote).await?;
-    let others = if args.node.is_none() {
+    let mut others = if args.node.is_none() {
         other_problems(&list.items, &backups, args.namespace.as_deref())
     } else {
         String::new()
     };
-    list.items.retain(|item| {
-        args.namespace.as_ref().is_none_or(|namespace| *namespace == item.namespace)
-            && args.node.as_ref().is_none_or(|node| *node == item.node)
-    });
+    let is_wanted = |namespace: &String, node: &String| {
+        args.namespace.as_ref().is_none_or(|wanted| wanted == namespace)
+            && args.node.as_ref().is_none_or(|wanted| wanted == node)
+    };
+    list.items.retain(|item| is_wanted(&item.namespace, &item.node));
     let mut json = json!(list);
+    if let Some(mut spare) = copies::fetch(remote, output).await? {
+        spare.retain(|copy| is_wanted(&copy.namespace, &copy.node));
+        others.push_str(&copies::text(&spare));
+        json["copies"] = json!(spare);
+    }
     for (index, item) in list.items.iter().enumerate() {
         if let Some(claim) = of_volume(&backups, item) {
             json["items"][index]["backup"] =

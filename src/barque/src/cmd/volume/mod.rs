@@ -3,6 +3,7 @@
 mod abandon;
 mod adopt;
 mod backups;
+mod copies;
 mod forget;
 mod images;
 mod list;
@@ -31,7 +32,7 @@ pub struct VolumeArgs {
 
 #[derive(Debug, Subcommand)]
 enum VolumeAction {
-    /// List node-local volumes with their usage, and whether their size is enforced.
+    /// List node-local volumes with their usage, and whether their size is enforced, and the copies that are out of service.
     List(list::ListArgs),
     /// Move a claim's data to another node. Its Pods are stopped for the copy.
     Move(MoveArgs),
@@ -43,6 +44,10 @@ enum VolumeAction {
     Backup(backups::ClaimsArgs),
     /// Restore a backup into a new claim, or in place. Its Pods are stopped once the copy is verified.
     Restore(restore::RestoreArgs),
+    /// Put a copy that is out of service into a claim. The present data is set aside.
+    UseCopy(copies::UseCopyArgs),
+    /// Delete a copy that is out of service.
+    DeleteCopy(copies::DeleteCopyArgs),
     /// Print a backup: the output of the Pod's command, or the files as a tar archive.
     Dump(backups::DumpArgs),
     /// Delete all backups of a claim from the bucket.
@@ -93,6 +98,8 @@ pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<()
         VolumeAction::Backups(args) => backups::list(&remote, &args, output).await,
         VolumeAction::Backup(args) => backups::take(&remote, &args, output).await,
         VolumeAction::Restore(args) => restore::run(&remote, &args, output).await,
+        VolumeAction::UseCopy(args) => copies::use_copy(&remote, &args, output).await,
+        VolumeAction::DeleteCopy(args) => copies::delete(&remote, &args, output).await,
         VolumeAction::Dump(args) => backups::dump(&remote, &args).await,
         VolumeAction::Forget(args) => forget::run(&remote, &args, output).await,
         VolumeAction::Verify(args) => review::verify(&remote, &args, output).await,

@@ -6,7 +6,7 @@ use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{CancelVolumeRestore, RestoreVolume};
 use barque_admin::volume_backups::{ClaimBackups, RestoreRequest, VolumeBackup};
-use barque_api::volume_restore::{Phase, SOURCE_GROUP, SOURCE_KIND, repository};
+use barque_api::volume_restore::{Cause, Phase, SOURCE_GROUP, SOURCE_KIND, repository};
 use barque_operations::volume::VolumeError;
 use barque_operations::volume::api::{self, claim_path};
 use clap::Args;
@@ -14,9 +14,10 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::backups::{self, ClaimArgs};
-use super::object_name;
+use super::{copies, object_name};
 use crate::cmd::claim_backups;
 use crate::cmd::output::Output;
+use crate::cmd::remedy::addressed;
 
 /// For the leader to make a new claim's volume.
 const BINDING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,6 +45,9 @@ pub struct RestoreArgs {
     /// Cancel an unfinished restore, or clear one that has failed.
     #[arg(long, conflicts_with_all = ["backup", "to", "yes"])]
     cancel: bool,
+    /// Put back the data that the last restore has replaced. The restored data is set aside.
+    #[arg(long, conflicts_with_all = ["backup", "to", "cancel"])]
+    undo: bool,
 }
 
 pub async fn request(
@@ -60,6 +64,9 @@ pub async fn request(
 
 pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<(), VolumeError> {
     let (namespace, claim) = (args.claim.namespace(remote), &args.claim.claim);
+    if args.undo {
+        return copies::switch(remote, &args.claim, "", args.yes, output).await;
+    }
     if args.cancel {
         let before =
             remote.call(CancelVolumeRestore { namespace: namespace.clone(), claim: claim.clone() }).await?.body;
@@ -88,21 +95,31 @@ pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<
     let state = if is_done { "has" } else { "gets, before its next Pod starts," };
     let result = json!({"namespace": namespace, "claim": target, "backup": backup, "restored": is_done});
     output.print(&result, format!("Claim {namespace}/{target} {state} the data of backup {}.", backup.id));
+    if is_done && args.to.is_none() && copies::has_former(remote, &namespace, claim).await {
+        let undo = format!("`barque volume restore {claim} -n {namespace} --undo --yes`");
+        output.note(addressed(format!("Its former data is set aside. To go back to that, run {undo}")));
+    }
     Ok(())
 }
 
 /// Follows the load of a dump by the claim's Pod, or says that none has happened.
 async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Output) -> Result<(), VolumeError> {
-    let (mut without_pod, mut has_begun) = (Duration::ZERO, false);
+    let (mut without_pod, mut has_begun, mut failures) = (Duration::ZERO, false, 0);
     let mut pace = Pace::quick();
     loop {
         let before = pace.paused();
         let found = claim_backups::poll(remote, namespace, claim, &mut pace).await?;
+        if let Some(failed) = found.restore.filter(|restore| restore.cause() == Some(Cause::LoadFailed)) {
+            output.note("The dump does not load, so the former data goes back into service");
+            copies::wait_for_switch(remote, namespace, claim, output).await?;
+            remote.call(CancelVolumeRestore { namespace: namespace.to_owned(), claim: claim.to_owned() }).await?;
+            return Err(VolumeError::RestoreFailed(failed.error.unwrap_or_default()));
+        }
         if found.restored.is_none() {
             return Err(VolumeError::Step("the restore was cancelled".to_owned()));
         }
         let Some(lineage) = found.lineage else { return Ok(()) };
-        if lineage.load_attempts_left == Some(0) && lineage.loading.is_some() {
+        if lineage.load_attempts_left == Some(0) && lineage.loading.is_some() && !lineage.has_fallback {
             let (problem, remedy) = (found.problem.unwrap_or_default(), lineage.remedy.unwrap_or_default());
             return Err(VolumeError::Step(format!("the restore has failed: {problem}\n  Fix: {remedy}")));
         }
@@ -114,6 +131,9 @@ async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Ou
         }
         if lineage.has_loader && !std::mem::replace(&mut has_begun, true) {
             output.note("Loading the dump once its Pod runs; this goes on if the command is interrupted");
+        }
+        if std::mem::replace(&mut failures, lineage.load_failures) < failures && lineage.load_attempts_left != Some(0) {
+            output.note(format!("Attempt {failures} to load the dump has failed; trying again"));
         }
         if !lineage.has_loader {
             without_pod += pace.paused().saturating_sub(before);

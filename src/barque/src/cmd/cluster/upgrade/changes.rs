@@ -462,6 +462,15 @@ pub const CHANGES: &[Change] = &[
                  backups. A restore of it asks which backup to take.",
         remedy: "if it is meant to be empty, accept that with the command that the status prints",
     },
+    Change {
+        code: "CopiesAreKept",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: "A restore in place keeps the former data on the node. A volume's directory on another node is set \
+                 aside, and is a warning if it is from before the upgrade.",
+        remedy: "`barque volume list` shows each such copy, with the command that deletes it",
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {
