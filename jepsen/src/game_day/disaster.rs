@@ -27,7 +27,8 @@ struct Backup {
 #[derive(Default)]
 pub struct Backups(Vec<Backup>);
 
-fn files_below(directory: &Path) -> Vec<PathBuf> {
+/// At any depth, hidden ones too. A directory that is missing has none.
+pub fn files_below(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
@@ -75,14 +76,14 @@ fn survivor(fleet: &Fleet) -> Harness<&'static str> {
     Ok(hosts.find(|host| state.machines[host].is_installed).ok_or("no master is left")?)
 }
 
-async fn go_back(fleet: &Fleet, backup: &Backup) -> Harness<()> {
-    let first = survivor(fleet)?;
+/// Takes all masters back to the backup in a file, which is restored on `first`.
+pub async fn go_back(fleet: &Fleet, first: &str, file: &str) -> Harness<()> {
     let hosts: Vec<&str> = MASTERS.into_iter().filter(|host| fleet.state().machines[host].is_installed).collect();
     for host in &hosts {
         fleet.power_on(host);
         fleet.run(host, "systemctl stop barque").await?;
     }
-    fleet.run(first, &format!("barque restore --from storage/vault/{} {CONFIG} --set-aside", backup.key)).await?;
+    fleet.run(first, &format!("barque restore --from {file} {CONFIG} --set-aside")).await?;
     fleet.run(first, "systemctl start barque").await?;
     fleet.insist(Some(first), "barque cluster status -o json | grep '\"leader\": \"'").await?;
     for host in &hosts {
@@ -168,7 +169,10 @@ pub async fn strike(
     backups.update(fleet, &writes);
     let backup = backups.choose(choice)?;
     let kept = match disaster {
-        Incident::GoBack => go_back(fleet, backup).await.map(|()| backup.writes.clone())?,
+        Incident::GoBack => {
+            go_back(fleet, survivor(fleet)?, &format!("storage/vault/{}", backup.key)).await?;
+            backup.writes.clone()
+        }
         Incident::LoseMasters => replace_masters(fleet, backup).await.map(|()| backup.writes.clone())?,
         Incident::LoseEverything => {
             replace_everything(fleet, backup, deletes_nodes).await.map(|()| backup.writes.clone())?

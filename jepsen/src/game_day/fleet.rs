@@ -17,6 +17,8 @@ use crate::failure::Harness;
 /// Hosts for masters. The application runs on the others, so that its data outlives every master.
 pub const MASTERS: [&str; 5] = ["h1", "h2", "h3", "h4", "h5"];
 pub const NODES: [&str; 2] = ["h6", "h7"];
+/// With [`Setup::third_node`], this host is a node and not a master.
+pub const THIRD_NODE: &str = MASTERS[4];
 pub const BUCKET_HOST: &str = "h8";
 /// Longer than an upgrade.
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(8);
@@ -70,6 +72,8 @@ pub struct Setup {
     pub images: Vec<String>,
     /// Whether [`BUCKET_HOST`] has Docker.
     pub builds_images: bool,
+    /// Whether [`THIRD_NODE`] has Docker, with busybox as its only image.
+    pub third_node: bool,
 }
 
 pub struct Fleet {
@@ -81,10 +85,11 @@ pub struct Fleet {
 impl Fleet {
     /// Boots the hosts, and starts the bucket. Every command and its output goes into `log`.
     pub async fn boot(log: &Path, setup: Setup) -> Harness<Self> {
-        let Setup { data_disks, binary, images, builds_images } = setup;
+        let Setup { data_disks, binary, images, builds_images, third_node } = setup;
         let rclone = s3::rclone().ok_or("rclone is missing: run `make clients`")?;
         let outside = if builds_images { Role::Spare } else { Role::Outside };
-        let roles = [[Role::Master; 5].as_slice(), &[Role::Spare; 2], &[outside]].concat();
+        let fifth = if third_node { Role::Spare } else { Role::Master };
+        let roles = [[Role::Master; 4].as_slice(), &[fifth], &[Role::Spare; 2], &[outside]].concat();
         let log = Some(File::create(log)?);
         let site =
             if data_disks { Site::boot_with_data_disks(&roles, log).await } else { Site::boot_with(&roles, log).await };

@@ -1,6 +1,7 @@
 //! `barque-jepsen game-day`: an administrator's operations overlap on hosts with systemd, the power fails in the
 //! middle of them, and backups from any moment are restored.
 
+mod accidents;
 pub mod disaster;
 pub mod fleet;
 pub mod observers;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use barque_chaos::observer::{History, Observer, SUFFERING_LIMIT};
 use barque_history::Violation;
+use barque_history::accidents::{Step, draw};
 use clap::Args;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -40,7 +42,7 @@ const NODE_OUTAGE: Duration = NODE_GRACE.saturating_add(Duration::from_secs(8));
 /// Options of `barque-jepsen game-day`.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Chooses the pairs of operations, the faults and their times; a random one is printed.
+    /// Chooses the pairs of operations, the faults and their times, or the accidents; a random one is printed.
     #[arg(long)]
     seed: Option<u64>,
     /// The operations in their order, two for each round (default: all, shuffled).
@@ -49,6 +51,13 @@ pub struct Options {
     /// The fault of each round (default: two power cuts and three disasters).
     #[arg(long, value_parser = Incident::parser(), value_delimiter = ',')]
     faults: Vec<Incident>,
+    /// Instead of the rounds, runs so many accidents to one claim (default: 12).
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "12")]
+    #[arg(conflicts_with_all = ["operations", "faults"])]
+    accidents: Option<usize>,
+    /// Runs these accidents, such as `write,back-up,abandon:1`. The number picks a machine or a backup.
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["operations", "faults"])]
+    steps: Vec<Step>,
     /// Where the verdict goes; a directory for this run is made in it.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
@@ -190,9 +199,15 @@ async fn run(fleet: &Arc<Fleet>, rounds: Vec<Round>, observers: &Observers, summ
 /// Runs the command.
 pub async fn execute(options: &Options) -> Harness<Verdict> {
     let seed = options.seed.unwrap_or_else(rand::random);
-    let rounds = plan::draw(&mut StdRng::seed_from_u64(seed), &options.operations, &options.faults);
     let store = crate::report::directory(&options.store, seed)?;
     println!("seed {seed}; {}", store.display());
+    if !options.steps.is_empty() {
+        return accidents::execute(seed, &options.steps, &store).await;
+    }
+    if let Some(count) = options.accidents {
+        return accidents::execute(seed, &draw(seed, count), &store).await;
+    }
+    let rounds = plan::draw(&mut StdRng::seed_from_u64(seed), &options.operations, &options.faults);
     let data_disks = rounds.iter().any(|round| matches!(round.fault, Incident::Partial(fault) if fault.hits_disk()));
     let setup = Setup { data_disks, ..Setup::default() };
     let fleet = Arc::new(without_panic(Fleet::boot(&store.join("commands.log"), setup)).await?);

@@ -37,11 +37,24 @@ pub fn in_pod(script: &str) -> String {
     format!("kubectl --request-timeout 10s exec deploy/ledger -- timeout 5 sh -c '{script}'")
 }
 
-/// Three masters, two nodes, an application with a volume, and a bucket. The first installation gets the flags.
-pub async fn set_up(fleet: &Fleet, flags: &str) -> Harness<()> {
+/// Installs the first master, and returns its host.
+pub async fn initialize(fleet: &Fleet, flags: &str) -> Harness<&'static str> {
     let (first, name) = fleet.new_machine(&[]).await?.ok_or("no host is free")?;
     fleet.run(first, &format!("barque install --role master --name {name} {flags}")).await?;
     fleet.set_installed(first, true);
+    Ok(first)
+}
+
+/// Sends the backups of the cluster and its volumes to the bucket, and changes further settings with that.
+pub async fn enable_backups(fleet: &Fleet, settings: &str) -> Result<String, String> {
+    let bucket = format!("backup.s3.endpoint=http://{}:9000 backup.s3.bucket=vault", fleet.address(BUCKET_HOST));
+    let rest = "backup.s3.credentialsFile=./s3.env backup.volumes.enabled=true";
+    fleet.insist(None, &format!("barque cluster config set {bucket} {rest} {settings}")).await
+}
+
+/// Three masters, two nodes, an application with a volume, and a bucket. The first installation gets the flags.
+pub async fn set_up(fleet: &Fleet, flags: &str) -> Harness<()> {
+    let first = initialize(fleet, flags).await?;
     let (one, other, masters) =
         tokio::join!(join_node(fleet, NODES[0], first), join_node(fleet, NODES[1], first), async {
             join(fleet, None).await?;
@@ -51,9 +64,7 @@ pub async fn set_up(fleet: &Fleet, flags: &str) -> Harness<()> {
     one.and(other)?;
     fleet.insist(None, &format!("echo '{}' | kubectl apply --validate=false -f -", application())).await?;
     fleet.insist(None, &in_pod("touch /data/rounds")).await?;
-    let bucket = format!("backup.s3.endpoint=http://{}:9000 backup.s3.bucket=vault", fleet.address(BUCKET_HOST));
-    let rest = "backup.s3.credentialsFile=./s3.env backup.volumes.enabled=true backup.volumes.keep=2";
-    fleet.insist(None, &format!("barque cluster config set {bucket} {rest}")).await?;
+    enable_backups(fleet, "backup.volumes.keep=2").await?;
     fleet.insist(None, &format!("{BACK_UP_VOLUME}; barque cluster backup now")).await?;
     fleet.insist(None, "barque cluster recovery-key >keys/0").await?;
     Ok(())
