@@ -90,7 +90,7 @@ impl Default for ServerOptions {
             header_read_timeout: Duration::from_secs(30),
             handshake_timeout: Duration::from_secs(10),
             max_connections: 13_000,
-            max_in_flight: 1_024,
+            max_in_flight: barque_pipeline::DEFAULT_MAX_IN_FLIGHT,
             max_queueing: Duration::from_secs(15),
             refusal_pause: Duration::from_secs(1),
             request_timeout: Duration::from_mins(1),

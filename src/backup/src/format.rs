@@ -18,8 +18,8 @@ use std::io::{self, Read};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::{constant_time, hmac};
 use barque_model::hex;
-use barque_raft::backup::{self as objects, BackupError, Place, Reader, Summary};
-use barque_raft::{KeyRing, KeyRingError, Vault};
+use barque_raft_model::backup::{self as objects, BackupError, Place, Reader, Summary};
+use barque_raft_model::vault::{KeyRing, KeyRingError, Vault};
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::Bundle;

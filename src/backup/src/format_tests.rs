@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use barque_raft::backup::Writer;
+use barque_raft_model::backup::Writer;
 use serde_json::json;
 
 use super::*;

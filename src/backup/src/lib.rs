@@ -1,7 +1,7 @@
 //! Backups that are enough to restore a cluster: the recovery key, the format that seals
 //! the CA, keys and settings under it, and the client of S3-compatible storage.
 //!
-//! The objects themselves are encoded by `barque_raft::backup`. When backups are taken
+//! The objects themselves are encoded by `barque_raft_model::backup`. When backups are taken
 //! is decided in `barque-server`.
 
 mod bundle;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::admission::{
+use barque_pipeline::admission::{
     AdmissionOptions, DEFAULT_BUCKETS, EventLimit, Exemptions, ImagePolicyOptions, Labels, Level, LevelVersion,
     LimitType, PodSecurityOptions, TolerationLimits, Version, parse_labels,
 };

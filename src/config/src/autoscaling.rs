@@ -1,8 +1,5 @@
 //! How horizontal autoscalers judge.
 
-use std::time::Duration;
-
-use barque_controllers::AutoscalerOptions;
 use serde::{Deserialize, Serialize};
 
 /// How horizontal autoscalers judge; the defaults are upstream's.
@@ -44,9 +41,10 @@ impl AutoscalingConfig {
     }
 
     /// As the controller wants it.
-    pub fn options(&self) -> AutoscalerOptions {
-        let seconds = |seconds: u32| Duration::from_secs(seconds.into());
-        AutoscalerOptions {
+    #[cfg(feature = "machine")]
+    pub fn options(&self) -> barque_controllers::AutoscalerOptions {
+        let seconds = |seconds: u32| std::time::Duration::from_secs(seconds.into());
+        barque_controllers::AutoscalerOptions {
             period: seconds(self.period_seconds),
             tolerance: self.tolerance,
             cpu_initialization: seconds(self.cpu_initialization_seconds),

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use barque_input::{Problem, from_value};
-use barque_raft::MemberRole;
+use barque_model::member::MemberRole;
 use barque_settings::duties::all_duties;
 use barque_settings::{
     AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, BackupConfig, ClusterConfig, Defaults,

@@ -1,6 +1,6 @@
 //! `leadership`: where the leader should run.
 
-use barque_raft::Placement;
+use barque_raft_model::options::Placement;
 use serde::{Deserialize, Serialize};
 
 /// Where leadership shall be.

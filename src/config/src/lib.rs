@@ -30,7 +30,10 @@ pub use admission::{
 };
 pub use autoscaling::AutoscalingConfig;
 pub use barque_input::{Problem, from_value};
+#[cfg(feature = "machine")]
 pub use barque_node::NodeConfig;
+#[cfg(feature = "machine")]
+pub use barque_settings::check_vip_segment;
 pub use barque_settings::duties::switched_off;
 pub use barque_settings::extensions::AgentExtensions;
 pub use barque_settings::generations;
@@ -40,11 +43,11 @@ pub use barque_settings::{
     BackupConfig, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig,
     IngressConfig, InvalidAddressRange, LoadBalancersConfig, LogConfig, MemberConfig, OidcConfig, PodNetworkBackend,
     PodNetworksConfig, PoolConfig, RequestHeaderConfig, ReviewVersion, ServiceAccountsConfig, ServicesConfig, Source,
-    StorageConfig, TimingsConfig, TlsConfig, TokenWebhookConfig, TracingConfig, advertised, check_vip_segment,
-    document, duties, source,
+    StorageConfig, TimingsConfig, TlsConfig, TokenWebhookConfig, TracingConfig, advertised, document, duties, source,
 };
 pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
 pub use ceph::CephConfig;
+#[cfg(feature = "machine")]
 pub use compat::agent::AgentConfig;
 pub use compat::extensions::Extensions;
 pub use compat::overlay::Overlay;

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use barque_raft::{FEATURE_LEVEL, MemberRole};
+use barque_model::member::MemberRole;
+use barque_raft_model::FEATURE_LEVEL;
 use barque_settings::duties::{all_duties, switched_off};
 use barque_settings::generations::Feature;
 use barque_settings::{

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use barque_raft::MemberRole;
+use barque_model::member::MemberRole;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use barque_apiserver::auth::remote::{KubeconfigError, kubeconfig_server};
-use barque_apiserver::outbound::ClientConfig;
 use barque_input::Problem;
+use barque_pipeline::auth::remote::{KubeconfigError, kubeconfig_server};
+use barque_pipeline::outbound::ClientConfig;
 use barque_process::errors::chain;
 use barque_process::files;
 use barque_settings::Source;

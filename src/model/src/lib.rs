@@ -18,6 +18,7 @@ pub mod member;
 pub mod names;
 pub mod networks;
 pub mod object;
+pub mod pod_network;
 pub mod quantity;
 pub mod schema;
 pub mod selector;

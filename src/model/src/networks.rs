@@ -9,6 +9,11 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
+/// Whether two ranges share an address.
+pub fn overlap(a: &IpNet, b: &IpNet) -> bool {
+    a.contains(b) || b.contains(a)
+}
+
 /// An [`IpNet`] without host bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network(IpNet);

@@ -1,14 +1,10 @@
 //! Checks of address ranges against the networks of this machine.
 
+pub use barque_model::networks::overlap;
 use ipnet::IpNet;
 
 use crate::NetworkError;
 use crate::kernel::netlink::Netlink;
-
-/// Whether two ranges share an address.
-pub fn overlap(a: &IpNet, b: &IpNet) -> bool {
-    a.contains(b) || b.contains(a)
-}
 
 /// Describes an address or route of this machine that collides with one of the
 /// ranges. What Barque set up itself does not count.

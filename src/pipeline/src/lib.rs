@@ -36,3 +36,6 @@ pub use pipeline::{
     ApiService, Consistency, Converter, DeleteOptions, Door, FieldValidation, MasterIdentity, Measurements, Patch,
     Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term, reconcile_rbac,
 };
+
+/// The requests that a master works on at once, unless its configuration says otherwise.
+pub const DEFAULT_MAX_IN_FLIGHT: usize = 1_024;

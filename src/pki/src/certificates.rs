@@ -14,7 +14,7 @@ use barque_pipeline::outbound::{ClientIdentity, SharedIdentity};
 use barque_process::errors;
 use barque_process::files::{self, FileError};
 use barque_process::tick;
-use barque_raft::PeerTls;
+use barque_raft_model::tls::PeerTls;
 use barque_settings::{CertificateSettings, TlsConfig};
 use barque_tls::ServerTls;
 use parking_lot::RwLock;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use barque_pipeline::auth::front_proxy::{FrontProxy, FrontProxyOptions};
 use barque_process::files::{self, FileError};
-use barque_raft::master_of;
+use barque_raft_model::tls::master_of;
 use barque_settings::{CertificateSettings, TlsConfig};
 use barque_tls::Verifier;
 use rustls::pki_types::pem::PemObject;
@@ -66,7 +66,7 @@ pub enum TlsError {
     OtherAuthorities,
     /// Certificates for peers.
     #[error(transparent)]
-    Peers(#[from] barque_raft::TlsError),
+    Peers(#[from] barque_raft_model::tls::TlsError),
     /// Whoever has a certificate of the cluster could speak for everybody.
     #[error("auth.requestHeader.ca is the cluster CA: allowedNames must list the proxies")]
     AnybodyIsProxy,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// A file operation that failed, and on what.
@@ -56,6 +56,27 @@ pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
 /// When it cannot be written.
 pub fn write_secret(path: &Path, content: &[u8]) -> Result<(), FileError> {
     replace(path, content, 0o600)
+}
+
+/// Replaces an existing file atomically, or the target of a link. Its owner and mode stay.
+///
+/// # Errors
+/// When it cannot be written.
+pub fn rewrite(path: &Path, text: &str) -> Result<(), FileError> {
+    let attempt = || -> io::Result<()> {
+        let target = path.canonicalize()?;
+        let old = target.metadata()?;
+        let mut temporary = target.clone().into_os_string();
+        temporary.push(format!(".{}.tmp", std::process::id()));
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        file.write_all(text.as_bytes())?;
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        file.set_permissions(old.permissions())?;
+        file.sync_all()?;
+        fs::rename(&temporary, &target)?;
+        File::open(target.parent().unwrap_or(&target))?.sync_all()
+    };
+    attempt().map_err(|source| FileError { action: "write", path: path.into(), source })
 }
 
 fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {

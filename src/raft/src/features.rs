@@ -26,8 +26,8 @@ use tracing::info;
 
 use crate::store::Core;
 
-/// The newest level that this version reads.
-pub const FEATURE_LEVEL: u32 = 4;
+pub use barque_raft_model::FEATURE_LEVEL;
+
 /// The level of a new group.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 /// From this level on large log entries are compressed.

@@ -12,13 +12,10 @@
 //! - [`backup`], [`recovery`], [`epoch`]: copies, and clusters made of them.
 //! - [`store`]: the way of a write and of a read, leadership, membership.
 
-pub mod backup;
 mod database;
 pub mod disk;
 pub mod duplicate;
 mod election;
-pub mod envelope;
-pub mod epoch;
 pub mod error;
 pub mod features;
 mod fitness;
@@ -35,9 +32,9 @@ mod retention;
 pub mod state;
 pub mod store;
 pub mod types;
-pub mod vault;
 mod write_gaps;
 
+pub use barque_raft_model::{backup, envelope, epoch, vault};
 pub use epoch::Epoch;
 pub use error::OpenError;
 pub use features::{FEATURE_LEVEL, TooNew, feature_level};

@@ -13,46 +13,7 @@ use crate::peers::wire::Wiring;
 use crate::types::{MemberRole, PeerNode};
 use crate::vault::Vault;
 
-/// A master as others reach it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Member {
-    /// Its id.
-    pub id: MasterId,
-    /// Its name.
-    pub name: String,
-    /// `host:port` of its peer service.
-    pub address: String,
-    /// Failure zone, "" for none.
-    pub zone: String,
-    /// Where clients reach it, "" if unknown.
-    pub url: String,
-    /// What it shall be in the group.
-    pub role: MemberRole,
-}
-
-impl Member {
-    pub(crate) fn of(id: u64, node: &PeerNode) -> Self {
-        Self {
-            id: MasterId(id),
-            name: node.name.clone(),
-            address: node.address.clone(),
-            zone: node.zone.clone(),
-            url: node.url.clone(),
-            role: node.role,
-        }
-    }
-
-    pub(crate) fn node(&self) -> PeerNode {
-        PeerNode {
-            name: self.name.clone(),
-            address: self.address.clone(),
-            zone: self.zone.clone(),
-            url: self.url.clone(),
-            role: self.role,
-            ..PeerNode::default()
-        }
-    }
-}
+pub use barque_raft_model::options::{Member, Placement};
 
 /// Options of [`crate::RaftStore::open`].
 #[derive(Clone)]
@@ -255,34 +216,6 @@ impl Bounds {
         }
         let text = format!("prompt_entries is {prompt_entries}, not from 1 to entries_in_flight, {entries_in_flight}");
         Err(OpenError::Options(text))
-    }
-}
-
-/// Where leadership shall be. A leader hands over by itself when a rule has
-/// held for a while and somebody is clearly better off.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placement {
-    /// Zones in which the leader shall stand, the best first.
-    pub preferred_zones: Vec<String>,
-    /// A leader whose syncs take longer on average is slow.
-    pub slow_disk: Duration,
-    /// A leader whose round trips to its voters take longer is half cut.
-    pub slow_peers: Duration,
-    /// How long a reason must hold.
-    pub settle: Duration,
-    /// After a change of leader nothing is done for that long.
-    pub pause: Duration,
-}
-
-impl Default for Placement {
-    fn default() -> Self {
-        Self {
-            preferred_zones: Vec::new(),
-            slow_disk: Duration::from_secs(1),
-            slow_peers: Duration::from_secs(1),
-            settle: Duration::from_secs(3),
-            pause: Duration::from_secs(10),
-        }
     }
 }
 

@@ -5,8 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use barque_model::member::MemberRole;
+use barque_raft_model::options::Member;
 use barque_store::codec::{self, CodecError};
-use barque_store::{Op, Txn, TxnOutcome};
+use barque_store::{MasterId, Op, Txn, TxnOutcome};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -201,6 +202,30 @@ impl fmt::Display for Batch {
 pub struct Reply {
     /// In the batch's order; empty for blank and membership entries.
     pub outcomes: Vec<TxnOutcome>,
+}
+
+impl PeerNode {
+    pub(crate) fn of(member: &Member) -> Self {
+        Self {
+            name: member.name.clone(),
+            address: member.address.clone(),
+            zone: member.zone.clone(),
+            url: member.url.clone(),
+            role: member.role,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn member(&self, id: u64) -> Member {
+        Member {
+            id: MasterId(id),
+            name: self.name.clone(),
+            address: self.address.clone(),
+            zone: self.zone.clone(),
+            url: self.url.clone(),
+            role: self.role,
+        }
+    }
 }
 
 #[cfg(test)]

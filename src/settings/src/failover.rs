@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use barque_network::records::Failover;
+use barque_model::pod_network::Failover;
 use serde::{Deserialize, Serialize};
 
 use crate::defaults::Defaults;

@@ -50,7 +50,7 @@ pub use auth::{
     ServiceAccountsConfig, TokenWebhookConfig,
 };
 pub use backup::{BackupConfig, S3Config, VolumeBackupsConfig};
-pub use barque_network::records::Backend as PodNetworkBackend;
+pub use barque_model::pod_network::Backend as PodNetworkBackend;
 pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
 pub use defaults::Defaults;
 pub use error::ConfigError;
@@ -58,7 +58,9 @@ pub use failover::FailoverConfig;
 pub use fencing::FenceCommandConfig;
 pub use file::document;
 pub use ingress::{IngressAddon, IngressConfig, TRAEFIK_IMAGE, TraefikOptions};
-pub use load_balancers::{AddressRange, InvalidAddressRange, LoadBalancersConfig, PoolConfig, check_vip_segment};
+#[cfg(feature = "machine")]
+pub use load_balancers::check_vip_segment;
+pub use load_balancers::{AddressRange, InvalidAddressRange, LoadBalancersConfig, PoolConfig};
 pub use master::{BalancerSettings, CertificateSettings};
 pub use nodeipam::{IndivisibleNetwork, NodeIpamOptions, PodNetwork};
 pub use pod_networks::PodNetworksConfig;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use barque_network::records::Settings;
+use barque_model::pod_network::Settings;
 use ipnet::{IpAddrRange, IpNet, Ipv4AddrRange, Ipv6AddrRange};
 use serde::{Deserialize, Serialize};
 
@@ -212,6 +212,7 @@ impl LoadBalancersConfig {
 ///
 /// # Errors
 /// When it is outside the machine's subnets, or one of its own addresses.
+#[cfg(feature = "machine")]
 pub async fn check_vip_segment(vip: Option<IpAddr>) -> Result<(), ConfigError> {
     let Some(vip) = vip else { return Ok(()) };
     barque_network::vip::check_segment(vip).await.map_err(|error| invalid("vip", error.to_string()))

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use barque_network::ranges::{overlap, overlap_with_host};
-use barque_network::records::{Backend, Settings};
+use barque_model::networks::overlap;
+use barque_model::pod_network::{Backend, Settings};
 use ipnet::IpNet;
 
 use crate::error::ConfigError;
@@ -119,9 +119,10 @@ impl PodNetworksConfig {
     ///
     /// # Errors
     /// When they overlap, or the kernel's tables cannot be read.
+    #[cfg(feature = "machine")]
     pub async fn check_this_machine(&self) -> Result<(), ConfigError> {
         for range in self.routed_ranges::<IpNet>() {
-            let problem = match overlap_with_host(&[range]).await {
+            let problem = match barque_network::ranges::overlap_with_host(&[range]).await {
                 Ok(None) => continue,
                 Ok(Some(what)) => format!("the Pod range overlaps this machine's network: {what}"),
                 Err(error) => format!("cannot read this machine's routes: {}", barque_process::errors::chain(&error)),

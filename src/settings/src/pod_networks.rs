@@ -1,7 +1,7 @@
 //! Networks out of which nodes get addresses for their Pods.
 
 use barque_model::networks::Network;
-use barque_network::records::Backend;
+use barque_model::pod_network::Backend;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ConfigError;

@@ -1,6 +1,6 @@
 //! `wireguard`: encryption of the Pod network.
 
-use barque_network::records::WireGuard;
+use barque_model::pod_network::WireGuard;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ConfigError;

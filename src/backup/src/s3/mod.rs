@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use barque_process::files::FileError;
-use barque_raft::Epoch;
+use barque_raft_model::epoch::Epoch;
 use barque_settings::{ConfigError, S3Config};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

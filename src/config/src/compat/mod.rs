@@ -1,5 +1,6 @@
 //! Released types and functions, as adapters to the sealed configurations.
 
+#[cfg(feature = "machine")]
 pub(crate) mod agent;
 pub(crate) mod extensions;
 pub(crate) mod overlay;

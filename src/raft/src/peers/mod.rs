@@ -16,6 +16,7 @@ mod rights;
 pub mod serve;
 pub mod service;
 pub(crate) mod suspicion;
-pub mod tls;
 mod together;
 pub mod wire;
+
+pub use barque_raft_model::tls;

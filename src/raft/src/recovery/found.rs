@@ -62,7 +62,7 @@ pub fn found(options: &Options, own: &Member) -> Result<(), RecoveryError> {
         epoch: Epoch::default(),
         index: 0,
         revision: Revision::default(),
-        members: BTreeMap::from([(own.id.0, own.node())]),
+        members: BTreeMap::from([(own.id.0, PeerNode::of(own))]),
         objects: Vec::new(),
         remembered: Vec::new(),
     };

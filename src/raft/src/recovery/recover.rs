@@ -272,7 +272,7 @@ fn read(options: &Options) -> Result<Survivor, RecoveryError> {
         return Err(RecoveryError::Empty { path: dir.clone() });
     };
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
-    let members = membership.nodes().map(|(id, node)| (Member::of(*id, node), voters.contains(id))).collect();
+    let members = membership.nodes().map(|(id, node)| (node.member(*id), voters.contains(id))).collect();
     let vote_term = contents.vote.map_or(0, |row| row.vote.leader_id.term);
     let before = Inspection {
         cluster_id: options.cluster_id.clone(),

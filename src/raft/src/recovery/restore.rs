@@ -76,7 +76,7 @@ pub fn restore<R: Read>(
     let epoch = successor(known, options, plan)?;
     let revision = begin_after(header.revision(), plan)?;
     let others = listed.iter().filter(|member| member.id != options.id).map(|member| member.name.clone()).collect();
-    let members: BTreeMap<u64, PeerNode> = listed.iter().map(|m| (m.id.0, m.node())).collect();
+    let members: BTreeMap<u64, PeerNode> = listed.iter().map(|m| (m.id.0, PeerNode::of(m))).collect();
     let objects = contents.objects.len();
     contents.objects.retain(|record| registry::on_restore(&record.key().resource) != OnRestore::Drop);
     let staging = exchange::staging(dir)?;

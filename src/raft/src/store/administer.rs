@@ -377,7 +377,7 @@ impl Core {
                 .find(|row| row.id == new.id);
             judge_addition(&core.status().members, row.map(|row| row.stage), &new)?;
             // Leaves one alone that is a member already.
-            Ok(ChangeMembers::AddNodes(BTreeMap::from([(new.id.0, new.node())])))
+            Ok(ChangeMembers::AddNodes(BTreeMap::from([(new.id.0, PeerNode::of(&new))])))
         };
         self.change_then(add).await
     }

@@ -185,7 +185,7 @@ impl Core {
     /// Founds a group of these voters, if this master may. Comes back when it
     /// is done, or when this master belongs to a group.
     pub(crate) async fn found(self: Arc<Self>, voters: Vec<Member>) -> Result<(), MembershipError> {
-        let nodes: BTreeMap<u64, PeerNode> = voters.iter().map(|voter| (voter.id.0, voter.node())).collect();
+        let nodes: BTreeMap<u64, PeerNode> = voters.iter().map(|voter| (voter.id.0, PeerNode::of(voter))).collect();
         let waits = self.beginning.stage() == Stage::Blank;
         // While it waited it may have been let in.
         if waits && !self.wait_to_found(&voters).await || self.beginning.is_rebuilt() {
@@ -220,7 +220,7 @@ impl Core {
             .copied()
             .chain(&learners)
             .map(|voter| {
-                let address = self.links.address_of(voter.id, &voter.node());
+                let address = self.links.address_of(voter.id, &PeerNode::of(voter));
                 Link::start(voter.id, address, options.wiring.clone(), options.timings.clone(), events.clone())
             })
             .collect();

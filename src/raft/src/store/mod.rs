@@ -633,7 +633,7 @@ impl RaftStore {
     pub fn members(&self) -> Vec<Member> {
         let metrics = self.core.raft.server_metrics();
         let server = metrics.borrow_watched();
-        server.membership_config.nodes().map(|(id, node)| Member::of(*id, node)).collect()
+        server.membership_config.nodes().map(|(id, node)| node.member(*id)).collect()
     }
 
     /// The changes of leadership that this master saw since it started, the

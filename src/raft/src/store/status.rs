@@ -129,7 +129,7 @@ impl Core {
                 let matched = replication.get(id).copied().flatten().filter(|_| !self.beginning.is_anew(MasterId(*id)));
                 let matched = matched.map(|log| log.index + 1);
                 MemberStatus {
-                    member: Member::of(*id, node),
+                    member: node.member(*id),
                     voter: votes(id),
                     connected: own || self.links.get(MasterId(*id)).is_some_and(|link| link.client().is_some()),
                     lag: if own { Some(0) } else { matched.map(|matched| next.saturating_sub(matched)) },

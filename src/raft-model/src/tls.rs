@@ -204,11 +204,13 @@ pub fn master_of(chain: Option<&[CertificateDer<'_>]>) -> Result<MasterId, Ident
 /// Masters by the certificates that they have shown: the same few come with
 /// every request, and what one says never changes.
 #[derive(Default)]
-pub(crate) struct Recognized(RwLock<Vec<(CertificateDer<'static>, MasterId)>>);
+#[doc(hidden)]
+pub struct Recognized(RwLock<Vec<(CertificateDer<'static>, MasterId)>>);
 
 impl Recognized {
     /// As [`master_of`], but reads each certificate once.
-    pub(crate) fn master_of(&self, chain: Option<&[CertificateDer<'static>]>) -> Result<MasterId, IdentityError> {
+    #[doc(hidden)]
+    pub fn master_of(&self, chain: Option<&[CertificateDer<'static>]>) -> Result<MasterId, IdentityError> {
         let first = chain.and_then(<[_]>::first).ok_or(IdentityError::Missing)?;
         let known = self.0.read().iter().find(|(certificate, _)| certificate == first).map(|(_, id)| *id);
         if let Some(id) = known {

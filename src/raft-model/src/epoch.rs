@@ -70,7 +70,8 @@ impl Epoch {
 /// for long, so revisions stay behind the clock, and a new epoch is above all
 /// that were used before, also in epochs of which nobody here knows. `None`
 /// when there are no more.
-pub(crate) fn first_revision(known: Revision, now: Timestamp) -> Option<Revision> {
+#[doc(hidden)]
+pub fn first_revision(known: Revision, now: Timestamp) -> Option<Revision> {
     let clock = u64::try_from(now.as_microsecond()).unwrap_or(0);
     if now.as_second() >= FIRST_MINUTE && clock > known.0 {
         return Some(Revision(clock));

@@ -178,7 +178,8 @@ impl Vault {
 
     /// As [`Vault::seal`], for a value that takes about so many bytes: larger
     /// ones are copied on the way.
-    pub(crate) fn seal_sized<T: Serialize>(&self, key: &[u8], value: &T, bytes: usize) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn seal_sized<T: Serialize>(&self, key: &[u8], value: &T, bytes: usize) -> Vec<u8> {
         let write = |out: &mut Vec<u8>| codec::encode_onto(out, value);
         match &self.0 {
             Some(keys) => keys.seal(key, bytes, write),
@@ -216,7 +217,8 @@ impl Vault {
     }
 
     /// Whether [`Vault::renew`] would make another value of one that can be opened.
-    pub(crate) fn would_renew(&self, stored: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn would_renew(&self, stored: &[u8]) -> bool {
         let content = stored.get(CHECKSUM_BYTES..).unwrap_or_default();
         self.0.as_ref().is_some_and(|keys| !keys.has_encrypted(content))
     }

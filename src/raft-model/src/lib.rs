@@ -1,0 +1,12 @@
+//! What a Raft group shares with programs that run none: the format of its backups, encryption at rest, epochs, and
+//! the identity of its members. It needs neither openraft nor RocksDB. `barque-raft` re-exports all of it.
+
+pub mod backup;
+pub mod envelope;
+pub mod epoch;
+pub mod options;
+pub mod tls;
+pub mod vault;
+
+/// The newest level that this version reads. `barque_raft::features` has the table of levels.
+pub const FEATURE_LEVEL: u32 = 4;
