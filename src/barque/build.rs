@@ -15,7 +15,9 @@ fn main() {
     let given = std::env::var("BARQUE_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(head).or_else(cargo_checkout).unwrap_or_else(|| "unknown commit".to_owned());
     println!("cargo::rustc-env=BARQUE_VERSION={} ({commit})", env!("CARGO_PKG_VERSION"));
-    if link_static_libstdcxx().is_none() {
+    let is_client = std::env::var("CARGO_CFG_TARGET_OS").as_deref() != Ok("linux")
+        || std::env::var_os("CARGO_CFG_BARQUE_CLIENT").is_some();
+    if !is_client && link_static_libstdcxx().is_none() {
         println!(
             "cargo::warning=linking libstdc++ dynamically, with its own allocator: static linking needs a C++ compiler with libstdc++.a"
         );

@@ -25,8 +25,10 @@ use barque_raft::MemberRole;
 use futures::future::join_all;
 
 use self::ports::Joiner;
-use self::report::Level;
-pub use self::report::{Finding, Report};
+use barque_admin::checks::Level;
+pub use barque_admin::checks::{Finding, Report};
+
+pub(crate) use self::report::Preflight;
 pub use self::watchdog_trial::{WatchdogTest, WatchdogTestError};
 use crate::addresses::Reach;
 use crate::error::Error;
@@ -123,7 +125,7 @@ pub(crate) async fn before_install(target: &Target) -> Report {
         findings.extend(skew);
         findings.push(round_trip);
     }
-    Report { findings }
+    Report::from_iter(findings)
 }
 
 /// Adds the check of a node that must encrypt the Pod network.
@@ -186,7 +188,7 @@ async fn check_ports_before_writing(joiner: &Joiner<'_>, invitation: &Invitation
         ports::check(joiner, invitation).await?
     } else {
         let what = format!("the ports between {} and the masters", joiner.address);
-        Report { findings: vec![ports::unchecked(&what, "the files may be for another machine")] }
+        Report::from_iter([ports::unchecked(&what, "the files may be for another machine")])
     };
     report.findings.retain(|finding| finding.level != Level::Ok);
     if !is_this_machine {

@@ -50,7 +50,7 @@ mod tests {
             (judge(true, true, Some(true), false), Level::Ok, "are installed"),
         ] {
             assert_eq!(finding.level, level, "{finding:?}");
-            assert!(Report { findings: vec![finding] }.to_string().contains(advice), "{advice}");
+            assert!(Report::from_iter([finding]).to_string().contains(advice), "{advice}");
         }
     }
 }

@@ -1,8 +1,5 @@
 //! Edits a configuration file in place. Its comments, owner and mode stay.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
 use barque_admin::document::Document;
@@ -19,20 +16,7 @@ pub fn open(path: &Path) -> Result<Document, Error> {
 
 /// Replaces a file atomically, or the target of a link.
 pub fn save(path: &Path, text: &str) -> Result<(), Error> {
-    let attempt = || -> io::Result<()> {
-        let target = path.canonicalize()?;
-        let old = target.metadata()?;
-        let mut temporary = target.clone().into_os_string();
-        temporary.push(format!(".{}.tmp", std::process::id()));
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        fchown(&file, Some(old.uid()), Some(old.gid()))?;
-        file.set_permissions(old.permissions())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &target)?;
-        File::open(target.parent().unwrap_or(&target))?.sync_all()
-    };
-    attempt().map_err(Error::file("write", path))
+    Ok(files::rewrite(path, text)?)
 }
 
 #[cfg(test)]

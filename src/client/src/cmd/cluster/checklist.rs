@@ -1,0 +1,447 @@
+//! The production checklist of `barque cluster survive --production`.
+//!
+//! What every cluster in production needs fails, also if it cannot be checked. What depends on the site warns.
+
+use barque_admin::backups::BackupList;
+use barque_admin::call::Reply;
+use barque_admin::checks::{Finding, Report};
+use barque_admin::findings::{Area, Health};
+use barque_admin::messages::{Status, Survival, Teams};
+use barque_admin::remote::Remote;
+use barque_admin::routes::ListBackups;
+use barque_admin::status::ClusterStatus;
+use barque_admin::survival::Safeguards;
+use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::world::World;
+use barque_process::errors::chain;
+
+use super::network;
+use super::old_masters::{self, Certificates};
+
+const ASK_AS_ADMIN: &str = "run this as a cluster administrator, against an upgraded master";
+
+const TOO_OLD: &str = "the master runs an older version";
+
+/// What the masters reported. An `Err` says why something is unknown.
+struct Facts {
+    status: ClusterStatus,
+    health: Option<Health>,
+    survives: bool,
+    is_single_endpoint: bool,
+    /// Only from masters that send no `health`.
+    certificates: Option<Certificates>,
+    backups: Result<BackupList, String>,
+    safeguards: Option<Safeguards>,
+    teams: Option<Teams>,
+    now: Timestamp,
+}
+
+/// Checks a cluster, given its full status and its response to `/cluster/survive`.
+pub async fn check(remote: &Remote, status: Reply<Status>, survival: &Survival, is_single_endpoint: bool) -> Report {
+    let Reply { body: Status { mut cluster, health, .. }, json, .. } = status;
+    let (now, mut certificates) = (World::system().now(), None);
+    if health.is_none() {
+        match network::fetch(&json, remote).await {
+            Ok(network) => cluster.problems.extend(network.problems),
+            Err(error) => cluster.problems.push(format!("the Pod network was not checked: {}", chain(&error))),
+        }
+        certificates = old_masters::certificates(remote, &cluster, now).await;
+    }
+    // A master that sends findings has read the bucket for them.
+    let backups = remote.call(ListBackups { bucket: health.is_none() }).await;
+    judge(&Facts {
+        status: cluster,
+        health,
+        survives: survival.report.survives,
+        is_single_endpoint,
+        certificates,
+        backups: backups.map(|reply| reply.body).map_err(|error| chain(&error)),
+        safeguards: survival.safeguards,
+        teams: survival.teams.clone(),
+        now,
+    })
+}
+
+fn judge(facts: &Facts) -> Report {
+    let status = &facts.status;
+    let mut findings = vec![quorum(status), health(status, facts.health.as_ref()), versions(status)];
+    findings.extend([zones(facts.survives), endpoint(facts.is_single_endpoint)]);
+    for (check, area, absent, remedy) in OWN_CHECKS {
+        let found = match (&facts.health, &facts.backups) {
+            (Some(health), _) => of_area(check, area, health),
+            (None, _) if area == Area::Certificates => facts.certificates.as_ref().map(certs),
+            (None, Ok(list)) => of_area(check, area, &old_masters::backups(list, facts.now)),
+            (None, Err(why)) => Some(unchecked(check, why)),
+        };
+        findings.push(found.unwrap_or_else(|| Finding::fail(check, absent, remedy)));
+    }
+    findings.extend(facts.health.as_ref().map(volumes));
+    findings.extend(facts.health.as_ref().map(notifications));
+    findings.push(match facts.backups.as_ref().map(|list| list.recovery_key_id.as_deref()) {
+        Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
+        Ok(None) => {
+            Finding::fail("recovery", "there is no recovery key", "`barque cluster recovery-key`, and store it")
+        }
+        Err(why) => unchecked("recovery", why),
+    });
+    match facts.safeguards {
+        Some(it) => findings.extend([at_rest(it), audit(it), auth(it), admission(it), wireguard(it)]),
+        None => findings.push(unchecked("security", TOO_OLD)),
+    }
+    findings.push(teams(facts.teams.as_ref()));
+    findings.into_iter().collect()
+}
+
+/// The areas of the status that are checks of their own, and what it means if the status says nothing of one.
+const OWN_CHECKS: [(&str, Area, &str, &str); 3] = [
+    ("certs", Area::Certificates, "not checked: no master listed its certificates", ASK_AS_ADMIN),
+    ("backups", Area::Backups, "none are scheduled", "`barque cluster config set backup.enabled=true`"),
+    ("off-site", Area::OffSite, "no scheduled backup goes to a bucket", "set backup.s3 and backup.enabled"),
+];
+
+fn of_area(check: &'static str, area: Area, health: &Health) -> Option<Finding> {
+    let problems: Vec<&str> = health.of(area).map(|it| it.problem.as_str()).collect();
+    match health.of(area).next() {
+        Some(first) => Some(Finding::fail(check, problems.join("; "), &first.remedy)),
+        None => {
+            advisory(check, health, |it| it == area).or_else(|| Some(Finding::ok(check, health.summary.get(&area)?)))
+        }
+    }
+}
+
+/// Warns of the first advisory finding in some areas.
+fn advisory(check: &'static str, health: &Health, is_wanted: impl Fn(Area) -> bool) -> Option<Finding> {
+    let first = health.findings.iter().find(|it| it.advisory && is_wanted(it.area))?;
+    Some(Finding::warn(check, &first.problem, &first.remedy))
+}
+
+/// Of masters that send no findings. A client behind a load balancer cannot ask each of them, so that only warns.
+fn certs(Certificates { overdue, unchecked }: &Certificates) -> Finding {
+    if !overdue.is_empty() {
+        return Finding::fail("certs", overdue.join("; "), "see `barque cluster certs`");
+    }
+    if !unchecked.is_empty() {
+        let problem = format!("the certificates of {} were not checked", unchecked.join(", "));
+        return Finding::warn("certs", problem, "run this without --server where all masters are in reach, or upgrade");
+    }
+    Finding::ok("certs", "no certificate is overdue for renewal")
+}
+
+/// A cluster may have other backups of its volumes, so having none of Barque's is only a warning.
+fn volumes(health: &Health) -> Finding {
+    let remedy = "install restic on the nodes, and `barque cluster config set backup.volumes.enabled=true`";
+    of_area("volumes", Area::VolumeBackups, health)
+        .unwrap_or_else(|| Finding::warn("volumes", "the claims' data is in no backup", remedy))
+}
+
+/// Prometheus may watch the cluster instead, so having no receiver is only a warning.
+fn notifications(health: &Health) -> Finding {
+    let remedy = "`barque cluster config set notifications.receiversFile=FILE`; see docs/operate/notifications.md";
+    of_area("notify", Area::Notifications, health)
+        .unwrap_or_else(|| Finding::warn("notify", "there is no receiver, so nobody is told of problems", remedy))
+}
+
+fn unchecked(check: &'static str, why: &str) -> Finding {
+    Finding::fail(check, format!("not checked: {why}"), ASK_AS_ADMIN)
+}
+
+fn quorum(status: &ClusterStatus) -> Finding {
+    let message = format!("{} of {} voters may fail", status.tolerates, status.voters);
+    if status.tolerates == 0 {
+        return Finding::fail("quorum", message, "run three or five voters, and keep all of them up");
+    }
+    Finding::ok("quorum", message)
+}
+
+fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
+    let areas = OWN_CHECKS.iter().map(|(_, area, ..)| *area).chain([Area::VolumeBackups, Area::Notifications]);
+    let elsewhere = areas.clone().flat_map(|area| health.into_iter().flat_map(move |health| health.of(area)));
+    let elsewhere: Vec<&String> = elsewhere.map(|it| &it.problem).collect();
+    let problems: Vec<&str> = status.problems.iter().filter(|it| !elsewhere.contains(it)).map(String::as_str).collect();
+    if problems.is_empty() {
+        let warning = health.and_then(|health| advisory("health", health, |area| areas.clone().all(|it| it != area)));
+        return warning.unwrap_or_else(|| Finding::ok("health", "the masters report no problem"));
+    }
+    Finding::fail("health", problems.join("; "), "see `barque cluster status`")
+}
+
+fn versions(status: &ClusterStatus) -> Finding {
+    let reachable = status.members.iter().filter(|it| it.reachable);
+    let mut versions: Vec<&str> = reachable.map(|it| it.version.as_str()).collect();
+    versions.sort_unstable();
+    versions.dedup();
+    let message = format!("the masters run {}", versions.join(" and "));
+    if versions.len() > 1 {
+        return Finding::fail(
+            "versions",
+            message,
+            "finish the upgrade: `barque cluster upgrade --binary FILE --sha256 HEX`",
+        );
+    }
+    Finding::ok("versions", message)
+}
+
+fn zones(survives: bool) -> Finding {
+    if survives {
+        return Finding::ok("zones", "the cluster survives the loss of any one zone");
+    }
+    let remedy = "give every machine a zone, and spread masters, replicas and data over three";
+    Finding::warn("zones", "the loss of a zone may stop the API or an application", remedy)
+}
+
+fn endpoint(is_single: bool) -> Finding {
+    if is_single {
+        let remedy = "put a virtual IP, a published name or a load balancer into the kubeconfig";
+        return Finding::fail("endpoint", "this kubeconfig reaches only one master", remedy);
+    }
+    Finding::ok("endpoint", "this kubeconfig does not name a single master")
+}
+
+fn at_rest(safeguards: Safeguards) -> Finding {
+    if safeguards.encryption_at_rest {
+        return Finding::ok("at-rest", "stored data is encrypted");
+    }
+    Finding::fail("at-rest", "stored data is not encrypted", "set storage.encryptionKeys on every master")
+}
+
+fn audit(safeguards: Safeguards) -> Finding {
+    if safeguards.audit {
+        return Finding::ok("audit", "the audit log is on");
+    }
+    Finding::fail("audit", "the audit log is off", "`barque cluster config set audit.policyFile=FILE`")
+}
+
+fn auth(safeguards: Safeguards) -> Finding {
+    if safeguards.anonymous {
+        return Finding::warn("auth", "anonymous requests are accepted", "turn auth.anonymous off");
+    }
+    if safeguards.static_tokens {
+        return Finding::warn("auth", "static tokens never expire", "unset auth.tokenFile, and use OIDC or grants");
+    }
+    Finding::ok("auth", "auth.anonymous and auth.tokenFile are off")
+}
+
+fn admission(safeguards: Safeguards) -> Finding {
+    if safeguards.pod_security {
+        return Finding::ok("admission", "Pod Security is enforced by default");
+    }
+    let remedy = "set admission.podSecurity.enforce to baseline";
+    Finding::warn("admission", "privileged Pods are allowed by default", remedy)
+}
+
+fn wireguard(safeguards: Safeguards) -> Finding {
+    if safeguards.pod_encryption {
+        return Finding::ok("wireguard", "Pod traffic between nodes is encrypted");
+    }
+    Finding::warn("wireguard", "wireguard.enabled is not on", "turn it on unless you trust the nodes' network")
+}
+
+/// A cluster of one team needs none of this, so it fails only once it has a team's namespace.
+fn teams(teams: Option<&Teams>) -> Finding {
+    const SHOWN: usize = 5;
+    let some = |all: &[String], separator: &str| {
+        let more = if all.len() > SHOWN { format!("{separator}and {} more", all.len() - SHOWN) } else { String::new() };
+        format!("{}{more}", all[..all.len().min(SHOWN)].join(separator))
+    };
+    let Some(teams) = teams else { return Finding::warn("teams", format!("not checked: {TOO_OLD}"), ASK_AS_ADMIN) };
+    let (problem, remedy) = if !teams.isolation {
+        let problem = "a user of one namespace can take another's host names and ports".to_owned();
+        (problem, "add NamespaceIsolation to admission.enable; see docs/operate/teams.md")
+    } else if !teams.problems.is_empty() {
+        (
+            some(&teams.problems, "; "),
+            "`barque cluster team create NAME --existing`, or list a shared host in each namespace",
+        )
+    } else if !teams.open.is_empty() {
+        let problem = format!("people have roles in namespaces that are no team's: {}", some(&teams.open, ", "));
+        return Finding::warn("teams", problem, "`barque cluster team create NAME --existing`");
+    } else {
+        return Finding::ok("teams", format!("namespaces are isolated, and {} belong to teams", teams.count));
+    };
+    if teams.count > 0 { Finding::fail("teams", problem, remedy) } else { Finding::warn("teams", problem, remedy) }
+}
+
+#[cfg(test)]
+mod tests {
+    use barque_admin::network::NetworkStatus;
+    use barque_admin::routes::{GetFullStatus, GetSurvival};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cmd::cluster::mock::{master, way_to};
+
+    /// Hourly backups that are just recent enough at noon.
+    fn backup_list() -> Value {
+        let file = |time: &str| json!({"name": "b", "master": "m1", "takenAt": time, "revision": 1, "bytes": 1});
+        let local = [file("2031-01-01T00:00:00Z"), file("2030-01-01T10:00:00Z"), file("2029-01-01T00:00:00Z")];
+        json!({
+            "recoveryKeyId": "k", "problems": [],
+            "masters": [{"name": "m1", "everyMinutes": 60, "directory": "/b", "backups": local}],
+            "bucket": {"location": "s3://b", "backups": [file("2030-01-01T09:30:00Z")]},
+        })
+    }
+
+    /// A cluster that passes every check, at noon.
+    fn ready() -> Facts {
+        let member = |version: &str, reachable: bool| barque_admin::status::MemberView {
+            version: version.to_owned(),
+            reachable,
+            ..Default::default()
+        };
+        let status = json!({
+            "clusterId": "c", "answeredBy": "m1", "term": 1, "featureLevel": 3, "voters": 5, "needed": 3,
+            "reachable": 4, "tolerates": 1, "problems": [],
+            "members": [member("1", true), member("1", true), member("", false)],
+        });
+        let mut health = Health::default();
+        health.summary.extend(OWN_CHECKS.map(|(_, area, ..)| (area, "well".to_owned())));
+        health.summary.extend([Area::VolumeBackups, Area::Notifications].map(|area| (area, "well".to_owned())));
+        let mut teams = Teams::default();
+        teams.isolation = true;
+        Facts {
+            teams: Some(teams),
+            status: serde_json::from_value(status).unwrap(),
+            health: Some(health),
+            survives: true,
+            is_single_endpoint: false,
+            certificates: None,
+            backups: Ok(serde_json::from_value(backup_list()).unwrap()),
+            now: "2030-01-01T12:00:00Z".parse().unwrap(),
+            safeguards: Some(Safeguards {
+                encryption_at_rest: true,
+                audit: true,
+                anonymous: false,
+                static_tokens: false,
+                pod_security: true,
+                pod_encryption: true,
+            }),
+        }
+    }
+
+    /// Asserts which findings are not `ok` after a change.
+    #[track_caller]
+    fn expect(problems: &str, change: impl FnOnce(&mut Facts)) {
+        let mut facts = ready();
+        change(&mut facts);
+        let report = json!(judge(&facts));
+        let found = report["findings"].as_array().unwrap().iter().filter(|it| it["level"] != "ok");
+        let found = found.map(|it| format!("{} {}", it["level"].as_str().unwrap(), it["check"].as_str().unwrap()));
+        assert_eq!(found.collect::<Vec<_>>().join(", "), problems, "{report:#}");
+    }
+
+    /// As `expect`, with masters that send no findings.
+    #[track_caller]
+    fn expect_of_old(problems: &str, change: impl FnOnce(&mut Facts)) {
+        expect(problems, |facts| {
+            facts.health = None;
+            facts.certificates = Some(Certificates { overdue: Vec::new(), unchecked: Vec::new() });
+            change(facts);
+        });
+    }
+
+    #[test]
+    fn the_backups_of_old_masters_must_be_scheduled_recent_and_in_a_bucket() {
+        fn list(facts: &mut Facts) -> &mut BackupList {
+            facts.backups.as_mut().unwrap()
+        }
+        expect_of_old("", |_| {});
+        expect_of_old("fail backups", |it| it.now = "2030-01-01T12:01:00Z".parse().unwrap());
+        expect_of_old("fail backups, fail off-site", |it| it.now = "2030-01-01T12:31:00Z".parse().unwrap());
+        expect_of_old("fail backups, fail off-site", |it| list(it).masters[0].every_minutes = None);
+        expect_of_old("fail backups", |it| list(it).masters[0].backups.clear());
+        expect_of_old("fail off-site", |it| list(it).bucket = None);
+        expect_of_old("fail off-site", |it| list(it).bucket.as_mut().unwrap().error = Some("403".to_owned()));
+    }
+
+    /// Keeps out a checklist that looks at neither certificates nor backups until the masters are upgraded.
+    #[tokio::test]
+    async fn old_masters_are_asked_for_their_certificates_and_backups() {
+        // The mock has one response, so it holds the fields of all routes.
+        let mut response = json!({
+            "certificates": [{"role": "authority", "subject": "ca", "notAfter": "2001-01-01T00:00:00Z"}],
+            "agents": [], "witnesses": [], "keys": [], "signs": true,
+            "survives": true, "zones": [], "membersWithoutZone": [], "nodesWithoutZone": 0,
+        });
+        for part in [json!(ready().status), json!(NetworkStatus::default()), backup_list()] {
+            response.as_object_mut().unwrap().extend(part.as_object().unwrap().clone());
+        }
+        response["masters"][0]["backups"] = json!([]);
+        response["bucket"]["error"] = json!("403");
+        let remote = way_to(&master(200, &response).await);
+        let status = remote.call(GetFullStatus { full: true, bucket: true }).await.unwrap();
+        // Only the Pod network's response can now have a problem.
+        response["problems"] = json!(["n1 has no route"]);
+        let remote = way_to(&master(200, &response).await);
+        let survival = remote.call(GetSurvival {}).await.unwrap().body;
+        let report = check(&remote, status, &survival, false).await.to_string();
+        for line in [
+            "FAIL  health    n1 has no route",
+            "FAIL  certs     the CA ca expired at 2001-01-01",
+            "FAIL  backups   there is no backup on the masters",
+            "FAIL  off-site  cannot list s3://b: 403",
+        ] {
+            assert_eq!(report.matches(line).count(), 1, "{line} in\n{report}");
+        }
+    }
+
+    #[test]
+    fn each_shortcoming_of_the_masters_is_named_alone() {
+        expect("", |_| {});
+        expect("fail quorum", |it| it.status.tolerates = 0);
+        expect("fail health", |it| it.status.problems.push("the disk is full".to_owned()));
+        expect("fail versions", |it| it.status.members[1].version.push('1'));
+        expect("warn zones", |it| it.survives = false);
+        expect("fail endpoint", |it| it.is_single_endpoint = true);
+    }
+
+    #[test]
+    fn certificates_and_backups_fail_on_a_finding_and_on_silence() {
+        for (check, area, ..) in OWN_CHECKS {
+            expect(&format!("fail {check}"), |it| {
+                it.status.problems.push("bad".to_owned());
+                it.health.as_mut().unwrap().findings.push(barque_admin::findings::Finding::new(area, "bad", "mend it"));
+            });
+            expect(&format!("fail {check}"), |it| drop(it.health.as_mut().unwrap().summary.remove(&area)));
+        }
+        expect("fail recovery", |it| it.backups.as_mut().unwrap().recovery_key_id = None);
+        expect("warn volumes", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::VolumeBackups)));
+        expect("warn notify", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::Notifications)));
+        let stale = barque_admin::findings::Finding::new(Area::VolumeBackups, "old", "take one");
+        expect("fail volumes", |it| it.health.as_mut().unwrap().findings.push(stale.clone()));
+    }
+
+    #[test]
+    fn settings_that_depend_on_the_site_only_warn() {
+        expect("fail at-rest", |it| it.safeguards.as_mut().unwrap().encryption_at_rest = false);
+        expect("fail audit", |it| it.safeguards.as_mut().unwrap().audit = false);
+        expect("warn auth", |it| it.safeguards.as_mut().unwrap().anonymous = true);
+        expect("warn auth", |it| it.safeguards.as_mut().unwrap().static_tokens = true);
+        expect("warn admission", |it| it.safeguards.as_mut().unwrap().pod_security = false);
+        expect("warn wireguard", |it| it.safeguards.as_mut().unwrap().pod_encryption = false);
+    }
+
+    #[test]
+    fn isolation_is_required_once_there_are_teams() {
+        for (count, level) in [(0, "warn teams"), (1, "fail teams")] {
+            let changes: [fn(&mut Teams); 2] =
+                [|it| it.isolation = false, |it| it.problems.push("no quota".to_owned())];
+            for change in changes {
+                expect(level, |it| {
+                    it.teams.as_mut().unwrap().count = count;
+                    change(it.teams.as_mut().unwrap());
+                });
+            }
+        }
+        expect("warn teams", |it| it.teams.as_mut().unwrap().open.push("shop".to_owned()));
+        expect("warn teams", |it| it.teams = None);
+    }
+
+    #[test]
+    fn what_cannot_be_checked_does_not_pass() {
+        expect("fail certs", |it| it.health = None);
+        expect("fail recovery", |it| it.backups = Err("forbidden".to_owned()));
+        expect_of_old("fail backups, fail off-site, fail recovery", |it| it.backups = Err("forbidden".to_owned()));
+        expect_of_old("warn certs", |it| it.certificates.as_mut().unwrap().unchecked.push("m2".to_owned()));
+        expect("fail security", |it| it.safeguards = None);
+    }
+}

@@ -1,0 +1,28 @@
+//! The commands that talk to a cluster. They build on macOS too, so nothing below this crate may need RocksDB,
+//! openraft, netlink or the agent.
+//!
+//! Its interface is the command line. The items here only serve to assemble the program, and may change in any version.
+#![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
+
+mod cli;
+mod cmd;
+mod help;
+mod linux_only;
+mod program;
+mod remote;
+
+#[doc(hidden)]
+pub use {
+    cli::{Cli, Commands, Invocation},
+    linux_only::LinuxOnly,
+    program::main,
+};
+
+/// What the commands of `barque-machine` have in common with these.
+#[doc(hidden)]
+pub mod shared {
+    pub use crate::cmd::cluster::data;
+    pub use crate::cmd::release::api::seconds;
+    pub use crate::cmd::{claim_backups, output, remedy, unproven_dumps};
+    pub use crate::remote::runtime;
+}

@@ -1,0 +1,97 @@
+//! `barque drill`: the faults of `barque-devtools`, or the restore drill of `barque-install`.
+
+use std::error::Error;
+use std::time::Duration;
+
+use barque_devtools::drill::{self, DrillArgs, ExtendedDrillArgs};
+use barque_install::restore;
+use clap::Args;
+
+use crate::cmd::dump_trial;
+use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
+use barque_client::shared::output::Output;
+use barque_client::shared::remedy::addressed;
+use barque_client::shared::seconds;
+use barque_client::shared::unproven_dumps;
+
+/// Options of `barque drill`.
+#[derive(Debug, Args)]
+pub struct DrillCommand {
+    #[command(flatten)]
+    pub args: ExtendedDrillArgs,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    pub output: Output,
+    #[command(flatten, next_help_heading = "Options for a restore drill")]
+    restore: Box<RestoreDrillArgs>,
+}
+
+#[derive(Debug, Args)]
+struct RestoreDrillArgs {
+    /// Inject no faults, but restore a backup into a temporary directory and read it back. SOURCE is a file
+    /// or s3://BUCKET/PREFIX; without it, a new backup is taken.
+    #[arg(long, value_name = "SOURCE", conflicts_with_all = fault_flags())]
+    restore: Option<Option<String>>,
+    /// Also load each dump in an isolated scratch Pod of the running cluster, and fail if one is not loaded.
+    #[arg(long, requires = "restore")]
+    load_dumps: bool,
+    /// How long each dump may take to load.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds, requires = "load_dumps")]
+    load_timeout: u64,
+    #[command(flatten)]
+    credentials: CredentialArgs,
+    #[command(flatten)]
+    plan: PlanArgs,
+}
+
+/// The flags that a restore drill would ignore.
+fn fault_flags() -> Vec<clap::Id> {
+    let all = DrillArgs::augment_args(clap::Command::new(""));
+    let own = all.get_arguments().filter(|flag| !flag.is_global_set() && flag.get_id().as_str() != "json");
+    own.map(|flag| flag.get_id().clone()).collect()
+}
+
+/// Runs the drill.
+pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
+    args.base.json |= output == Output::Json;
+    let Some(source) = &restore.restore else { return Ok(drill::execute(args).await?) };
+    let args = args.base;
+    let credentials = restore.credentials.credentials();
+    // Before the backups are read, which may take hours.
+    let cluster = if restore.load_dumps {
+        Some(dump_trial::Cluster::connect(&args.remote, Duration::from_secs(restore.load_timeout)).await?)
+    } else {
+        None
+    };
+    let restore::DrillOutcome { report, volumes, plan, .. } =
+        restore::run_drill(source.as_deref(), &credentials, &args.remote, restore.plan.options()).await?;
+    let output = if args.json { Output::Json } else { Output::Text };
+    let (mut json, mut text) = (serde_json::to_value(&report)?, report.to_string());
+    json["volumes"] = serde_json::to_value(&volumes)?;
+    json["plan"] = serde_json::to_value(&plan)?;
+    let last_line = text.rfind('\n').map_or(0, |at| at + 1);
+    let mut verdict = Ok(());
+    if let Some(cluster) = cluster {
+        let trials = cluster.load_dumps(&volumes, output).await?;
+        json["dumps"] = serde_json::to_value(&trials)?;
+        verdict = dump_trial::verdict(&trials);
+        if verdict.is_err() {
+            // That line says that the drill has passed.
+            text.truncate(last_line);
+        }
+        text.insert_str(last_line, &dump_trial::describe(&trials));
+    } else if let Some(note) = unproven_dumps::note(volumes.iter().map(|volume| (volume.claim.clone(), &volume.backup)))
+    {
+        match output {
+            Output::Json => output.note(note),
+            Output::Text => text.insert_str(last_line, &format!("{}\n", addressed(note))),
+        }
+    }
+    text.insert_str(last_line, &plan.to_string());
+    if !volumes.is_empty() {
+        let lines: Vec<String> = volumes.iter().map(|volume| format!("  {volume}\n")).collect();
+        text.insert_str(last_line, &format!("Read the newest backup of each claim:\n{}", lines.concat()));
+    }
+    output.print(&json, text.trim_end());
+    Ok(verdict?)
+}
