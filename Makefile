@@ -69,7 +69,8 @@ TIMES ?= $(HOME)/.cache/barque/times
 ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p}' Cargo.lock)
 ROCKSDB_LEVEL = $(if $(DEBUG_BUILD),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
-export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-O$(ROCKSDB_LEVEL)
+# "portable" keeps out the archives of earlier releases, which need SSE 4.2.
+export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-portable-O$(ROCKSDB_LEVEL)
 # AWS-LC compiles its CPU jitter source unoptimized, and each process would spend 30 ms in it. Debug builds take the kernel's entropy only.
 export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(DEBUG_BUILD),1,0)
 # For jemalloc's configure script, which otherwise asks for the fullest debug information.

@@ -5,8 +5,10 @@
 # project tests such a build ("make unity_test").
 #
 # Usage: rocksdb.sh FILE [LEVEL]    where the library goes (.../librocksdb.a), and the optimization level (2)
+# CXX names the compiler, and with it the architecture: CXX=aarch64-linux-gnu-g++ cross-builds.
 set -eu
-library=$1 level=${2:-2}
+library=$1 level=${2:-2} compiler=${CXX:-c++}
+machine=$("$compiler" -dumpmachine)
 cargo fetch --locked
 source_of() {
   cargo metadata --locked --offline --format-version 1 |
@@ -21,24 +23,25 @@ work=$(mktemp -d "$library.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 # As librocksdb-sys does; its build_version.cc has the version that is shown.
+# No -march or -msse here: the program must start on kvm64 and on a Raspberry Pi 4.
 flags="-O$level -w -std=c++20 -include cstdint -fPIC -ffunction-sections -fdata-sections
   -I$rocksdb/rocksdb/include -I$rocksdb/rocksdb -I$rocksdb -I$lz4/liblz4/lib
   -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION
   -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
   -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT"
-[ "$(uname -m)" != aarch64 ] || flags="$flags -march=armv8-a+crc+aes+crypto"
-# RocksDB selects hardware CRC32C at compile time. SSE 4.2 is part of x86-64-v2; PCLMUL is not, and some hypervisors hide it.
-[ "$(uname -m)" != x86_64 ] || flags="$flags -msse4.2"
 # At -Og GCC refuses the inlining that xxHash demands.
 [ "$level" != g ] || flags="$flags -DXXH_NO_INLINE_HINTS=1"
 
-grep -v util/build_version.cc "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' > "$work/all"
+grep -v -e util/build_version.cc -e util/crc32c.cc -e util/crc32c_arm64.cc "$rocksdb/rocksdb_lib_sources.txt" | sed 's/.*/#include "&"/' > "$work/all"
 split -n l/8 -d --additional-suffix .cc "$work/all" "$work/unit"
 cp "$rocksdb/build_version.cc" "$work/"
 echo "RocksDB: $(wc -l < "$work/all") files, some minutes" >&2
 # Cargo also accepts "default" and negative numbers, which xargs does not.
 case ${CARGO_BUILD_JOBS:-} in [1-9]*) jobs=$CARGO_BUILD_JOBS ;; *) jobs=$(nproc) ;; esac
 for unit in "$work"/*.cc; do echo "$unit"; done |
-  xargs -P "$jobs" -I '{}' "${CXX:-c++}" $flags -c '{}' -o '{}.o'
-ar crs "$work/librocksdb.a" "$work"/*.o
+  xargs -P "$jobs" -I '{}' "$compiler" $flags -c '{}' -o '{}.o'
+# Only this unit may use an extension, because it checks for it at run time.
+case $machine in aarch64-*) flags="$flags -march=armv8-a+crc" ;; esac
+"$compiler" $flags -c "$(dirname "$0")/crc32c.cc" -o "$work/crc32c.o"
+"$("$compiler" -print-prog-name=ar)" crs "$work/librocksdb.a" "$work"/*.o
 mv "$work/librocksdb.a" "$library"
