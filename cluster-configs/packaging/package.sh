@@ -1,12 +1,15 @@
 #!/bin/bash
 # Packages a built binary as a tarball, a .deb and an .rpm, with SHA256SUMS. Needs no root.
+# A binary for another architecture needs its cross toolchain, and runs under qemu-user.
 #
 # Usage: package.sh [--native] [--fast] BINARY DIRECTORY
-#   --native  accept a binary that needs a shared libstdc++, or newer libraries than RHEL 9 has
+#   --native  accept a binary that needs a shared libstdc++, or newer libraries than RHEL 9 has, and skip check-cpus.sh
 #   --fast    compress less
 set -euo pipefail
 export LC_ALL=C
 umask 022
+# shellcheck source=cluster-configs/packaging/target.sh
+. "$(dirname -- "$0")/target.sh"
 
 # The newest symbol versions in RHEL 9, which has glibc 2.34 and GCC 11. Ubuntu 22.04 and Debian 12 have them too.
 baseline=(GLIBC_2.34 GCC_11.0)
@@ -30,28 +33,36 @@ done
 command -v rpmbuild >/dev/null || fail "rpmbuild is missing: install the package rpm"
 binary=$(realpath -- "$1") out=$(realpath -m -- "$2") source=$(realpath -- "$(dirname -- "$0")/../..")
 
-banner=$("$binary" --version)
+read_linux_target "$binary"
+barque=("$binary") objdump=${cross}objdump
+if [[ -n $cross ]]; then
+  hash "$objdump" "${emulator[0]}" 2>/dev/null ||
+    fail "$1 is for $arch: install the packages qemu-user and g++-${machine/_/-}-linux-gnu"
+  barque=("${emulator[@]}" "$binary")
+fi
+
+banner=$("${barque[@]}" --version)
 [[ $banner =~ ^barque\ ([^ ]+)\ \(.*\)$ ]] || fail "$1 is not a regular build of Barque: ${banner%%$'\n'*}"
-version=${BASH_REMATCH[1]} arch=$(dpkg --print-architecture)
+version=${BASH_REMATCH[1]}
 # For both dpkg and rpm, 1.0.0~rc.1 precedes 1.0.0.
 package_version=${version/-/\~}
-shared_libstdcxx=$(objdump -p "$binary" | awk '$1 == "NEEDED" && $2 ~ /^libstdc\+\+/ { print $2 }')
+shared_libstdcxx=$("$objdump" -p "$binary" | awk '$1 == "NEEDED" && $2 ~ /^libstdc\+\+/ { print $2 }')
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$source" log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
 
 # Prints the newest version that the binary needs of a symbol family, such as GLIBC.
 needed() {
-  objdump -p "$binary" | sed -n "s/.* $1_\([0-9.]*\)\$/\1/p" | sort -V | tail -n 1
+  "$objdump" -p "$binary" | sed -n "s/.* $1_\([0-9.]*\)\$/\1/p" | sort -V | tail -n 1
 }
 
 # Prints the symbols that the binary needs of a version, such as GLIBC_2.36.
 symbols() {
-  objdump -T "$binary" | grep -Fw "$1" | awk '{ print $NF }' | xargs
+  "$objdump" -T "$binary" | grep -Fw "$1" | awk '{ print $NF }' | xargs
 }
 
 check_libraries() {
   local extra limit family need
-  extra=$(objdump -p "$binary" | awk '$1 == "NEEDED" && $2 !~ /^(lib(c|m|gcc_s|stdc\+\+)\.so|ld-linux)/ { print $2 }')
+  extra=$("$objdump" -p "$binary" | awk '$1 == "NEEDED" && $2 !~ /^(lib(c|m|gcc_s|stdc\+\+)\.so|ld-linux)/ { print $2 }')
   [[ -z $extra ]] || fail "the binary needs libraries that the package does not depend on: $extra"
   $native || [[ -z $shared_libstdcxx ]] ||
     fail "the binary needs $shared_libstdcxx: install libstdc++.a and rebuild, or pass --native"
@@ -66,12 +77,12 @@ check_libraries() {
 # Fills the current directory like /usr/local.
 stage_prefix() {
   mkdir -p bin share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-  strip -o bin/barque "$binary"
+  "${cross}strip" -o bin/barque "$binary"
   chmod 755 bin/barque
-  "$binary" completion bash >share/bash-completion/completions/barque
-  "$binary" completion zsh >share/zsh/site-functions/_barque
-  "$binary" completion fish >share/fish/vendor_completions.d/barque.fish
-  "$binary" generate man share/man/man1
+  "${barque[@]}" completion bash >share/bash-completion/completions/barque
+  "${barque[@]}" completion zsh >share/zsh/site-functions/_barque
+  "${barque[@]}" completion fish >share/fish/vendor_completions.d/barque.fish
+  "${barque[@]}" generate man share/man/man1
   gzip -9n share/man/man1/*.1
   install -D -m 644 -t lib/systemd/system "$source"/cluster-configs/barque{,-agent}.service
   install -D -m 644 -t share/doc/barque "$source"/{README.md,CHANGELOG.md}
@@ -85,7 +96,7 @@ stage_prefix() {
 # Packages rpm/root, which has that prefix as usr/, as the file $1. rpmbuild deletes rpm/root.
 build_rpm() {
   cp -r "$source/cluster-configs/packaging/scripts" rpm/SOURCES
-  rpmbuild -bb --quiet --nodeps --buildroot "$PWD/rpm/root" --dbpath "$PWD/rpm/db" \
+  rpmbuild -bb --quiet --nodeps --target "$machine" --buildroot "$PWD/rpm/root" --dbpath "$PWD/rpm/db" \
     -D "_topdir $PWD/rpm" -D "_tmppath $PWD/rpm" -D "_rpmdir $PWD" -D "_rpmfilename $1" -D "_binary_payload w$level.zstdio" \
     -D "barque_version ${package_version//-/.}" -D "barque_glibc $(needed GLIBC)" \
     ${shared_libstdcxx:+-D "barque_libstdcxx libstdc++"} "$source/cluster-configs/packaging/rpm/barque.spec"
@@ -104,10 +115,11 @@ stage_deb() {
 }
 
 check_libraries
+$native || "$source/cluster-configs/packaging/check-cpus.sh" "$binary"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
-name=barque-$version-linux-$arch deb=barque_${version}_$arch.deb rpm=barque-$version-1.$(rpm --eval '%{_arch}').rpm
+name=barque-$version-linux-$arch deb=barque_${version}_$arch.deb rpm=barque-$version-1.$machine.rpm
 mkdir -p "$name" deb rpm/root "$out"
 
 (cd "$name" && stage_prefix)
