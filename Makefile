@@ -1,5 +1,6 @@
 # Two commands matter: `make dev` starts a cluster, `make test` runs the quick tests.
 # One target directory serves all clones. See docs/internals/building-and-testing.md.
+# macOS reads this file with GNU make 3.81 and BSD tools, for `make client`.
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/barque/target
 export CARGO_TERM_COLOR ?= auto
@@ -17,12 +18,36 @@ drill-%: PROFILE := ci
 instructions: PROFILE := release
 bench: PROFILE := dist
 bench-%: PROFILE := dist
+client dist-client: PROFILE := release
 install: override PROFILE := release
 dist: override PROFILE := dist
 # Unlike other builds, these also mark uncommitted changes in `barque --version`.
-install dist: export BARQUE_COMMIT ?= $(shell [ ! -e .git ] || git describe --always --abbrev=12 --dirty --exclude '*')
+install dist dist-client: export BARQUE_COMMIT ?= $(shell [ ! -e .git ] || git describe --always --abbrev=12 --dirty --exclude '*')
 CARGO_PROFILE = $(PROFILE:optimized=release)
-OUT     = $(CARGO_TARGET_DIR)/$(CARGO_PROFILE:dev=debug)
+SYSTEM := $(shell uname -s)
+
+# Rust's name of the system to build for, such as aarch64-unknown-linux-gnu. Empty for this machine.
+TARGET :=
+CROSS_GOALS := build deps install dist client dist-client
+ifneq ($(TARGET),)
+ifneq ($(filter-out $(CROSS_GOALS),$(MAKECMDGOALS)),)
+$(error TARGET works only with these targets: $(CROSS_GOALS))
+endif
+ifneq ($(filter-out client dist-client,$(MAKECMDGOALS)),)
+ifeq ($(filter aarch64-unknown-linux-gnu x86_64-unknown-linux-gnu,$(TARGET)),)
+$(error TARGET must be aarch64-unknown-linux-gnu or x86_64-unknown-linux-gnu; for others there is `make client`)
+endif
+endif
+endif
+# The name that GCC and Debian have for a Linux target.
+TOOLCHAIN := $(subst -unknown-,-,$(filter %-unknown-linux-gnu,$(TARGET)))
+ifneq ($(TOOLCHAIN),)
+LINKER_VARIABLE := CARGO_TARGET_$(shell echo $(TARGET) | tr a-z- A-Z_)_LINKER
+export $(LINKER_VARIABLE) ?= $(TOOLCHAIN)-gcc
+export BINDGEN_EXTRA_CLANG_ARGS_$(subst -,_,$(TARGET)) ?= -isystem /usr/$(TOOLCHAIN)/include
+endif
+
+OUT     = $(CARGO_TARGET_DIR)/$(TARGET:%=%/)$(CARGO_PROFILE:dev=debug)
 BARQUE  = $(OUT)/barque
 BENCH   = $(OUT)/barque-bench
 SUDO   := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
@@ -66,11 +91,11 @@ DENY ?= $(or $(shell command -v cargo-deny),$(DENY_PREFIX)/bin/cargo-deny)
 # Each run of tests writes their wall and CPU seconds to this directory.
 TIMES ?= $(HOME)/.cache/barque/times
 # RocksDB in fewer, larger units than its crate would compile: minutes instead of a quarter of an hour.
-ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p}' Cargo.lock)
+ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/p;}' Cargo.lock)
 ROCKSDB_LEVEL = $(if $(DEBUG_BUILD),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 # "portable" keeps out the archives of earlier releases, which need SSE 4.2.
-export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/rocksdb-$(ROCKSDB_VERSION)-portable-O$(ROCKSDB_LEVEL)
+export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/$(TARGET:%=%/)rocksdb-$(ROCKSDB_VERSION)-portable-O$(ROCKSDB_LEVEL)
 # AWS-LC compiles its CPU jitter source unoptimized, and each process would spend 30 ms in it. Debug builds take the kernel's entropy only.
 export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(DEBUG_BUILD),1,0)
 # For jemalloc's configure script, which otherwise asks for the fullest debug information.
@@ -80,7 +105,9 @@ ifdef CI
 export CARGO_INCREMENTAL ?= 0
 endif
 ifndef CARGO_BUILD_JOBS
+ifeq ($(SYSTEM),Linux)
 export CARGO_BUILD_JOBS := $(shell sh tests/tools/build-jobs.sh)
+endif
 endif
 DOCKER_CURRENT := $(BARQUE_CLIENTS)/docker-current
 # The engine of test hosts. BARQUE_DOCKERD=dockerd selects the machine's.
@@ -97,17 +124,17 @@ DRILL_FAULTS := kill-leader,kill-follower,kill-zone,pause-leader,pause-follower,
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
 
-.PHONY: help packages deps build install dist cli-docs screenshots book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day soak simulate scenarios clean
+.PHONY: help packages deps build client install dist dist-client cli-docs screenshots book clients postgresql-image fabric8 dev-check dev test test-rest test-long test-all test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph lint lint-text clippy deny rustdoc check fix bench bench-etcd bench-network bench-peers bench-node bench-pod-start bench-volume-backups bench-notifications bench-shipping bench-idle bench-targets bench-kubernetes instructions conformance conformance-suite commands kubernetes etcd dockerd differential interoperability ingress-image drill drill-power drill-distance drill-postgresql drill-docker drill-dev previous fuzz jepsen game-day soak simulate scenarios clean
 
 # The headings of `make help`, each with its targets in order.
-HELP := Everyday: dev test build install fix lint check help; \
+HELP := Everyday: dev test build client install fix lint check help; \
   More tests: test-all test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current test-machines test-ceph; \
   Faults and simulation: jepsen game-day soak simulate scenarios fuzz; \
   Failover drills: drill drill-power drill-distance drill-postgresql drill-docker drill-dev; \
   Compatibility with Kubernetes: conformance commands differential interoperability; \
   Benchmarks: bench instructions bench-peers bench-etcd bench-targets bench-network bench-node bench-idle bench-shipping \
     bench-pod-start bench-volume-backups bench-notifications; \
-  Releases and docs: dist deny book cli-docs screenshots rustdoc; \
+  Releases and docs: dist dist-client deny book cli-docs screenshots rustdoc; \
   Set-up, which other targets run when they need it: deps clients previous ingress-image conformance-suite
 
 help: ## Show this list
@@ -129,7 +156,7 @@ PACKAGE_FLAGS = --locked --workspace $(if $(filter dev,$(PROFILE)),--no-default-
 WORKSPACE = $(PACKAGE_FLAGS) --profile $(CARGO_PROFILE)
 
 # Compiles the profile's RocksDB if it is missing. Cargo starts after it, so that their memory does not add up.
-rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
+rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || $(TOOLCHAIN:%=CXX=%-g++) sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
 
 # From an empty cache, on two cores of a 2 GHz Xeon.
 BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 minutes,$(if $(filter dist,$(PROFILE)),70,45) minutes))
@@ -139,12 +166,15 @@ define compile
 @[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
   'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
 @$(rocksdb)
-cargo build $(WORKSPACE) $(1)
-@[ $(PROFILE) != optimized ] || { mkdir -p $(CARGO_TARGET_DIR)/optimized && find $(OUT) -maxdepth 1 -name 'barque*' -executable -exec ln -sfrt $(CARGO_TARGET_DIR)/optimized {} +; }
+cargo build $(WORKSPACE) $(TARGET:%=--target %) $(1)
+@[ $(PROFILE)$(TARGET) != optimized ] || { mkdir -p $(CARGO_TARGET_DIR)/optimized && find $(OUT) -maxdepth 1 -name 'barque*' -executable -exec ln -sfrt $(CARGO_TARGET_DIR)/optimized {} +; }
 endef
 
 packages:
 	@$(call need,$(PACKAGES))
+ifneq ($(TOOLCHAIN),)
+	@command -v $(TOOLCHAIN)-g++ >/dev/null || $(call need,g++-$(subst _,-,$(TOOLCHAIN)))
+endif
 
 deps: packages ## Install what is missing (Debian packages, RocksDB)
 	@$(rocksdb)
@@ -152,14 +182,28 @@ deps: packages ## Install what is missing (Debian packages, RocksDB)
 build: packages ## Build the binary (PROFILE=release for a fast one, or ci for one in between; also for dev and all tests)
 	$(call compile,--bin barque)
 
+# The flag changes how every crate is compiled, so the client has a target directory of its own. Outside Linux it is implied.
+CLIENT_FLAG = $(if $(findstring -linux-,$(TARGET))$(filter Linux,$(SYSTEM)$(TARGET)),RUSTFLAGS="$${RUSTFLAGS:-} --cfg barque_client")
+CLIENT = $(CARGO_TARGET_DIR)/client/$(TARGET:%=%/)$(CARGO_PROFILE:dev=debug)/barque
+# Such as `cargo zigbuild`, which links for macOS on Linux.
+CLIENT_BUILDER := cargo build
+
+client: ## Build the client, which has the commands that talk to a cluster; also on macOS (TARGET=x86_64-apple-darwin)
+	$(CLIENT_FLAG) $(CLIENT_BUILDER) --locked -p barque --no-default-features --profile $(CARGO_PROFILE) $(TARGET:%=--target %) \
+	  --target-dir "$(CARGO_TARGET_DIR)/client" $(if $(DEBUG_BUILD),,--config profile.$(CARGO_PROFILE).strip=true)
+	@echo "The client is $(CLIENT)"
+
 install: packages ## Build and install the release binary (PREFIX=/usr/local)
 	$(call compile,--bin barque)
 	$(SUDO) install -D -m 755 $(BARQUE) $(DESTDIR)$(PREFIX)/bin/barque
 
-dist: packages ## Build the release tarball, .deb and .rpm, with checksums (DIST=dist; see docs/internals/packaging.md)
-	@$(call need,rpm)
+dist: packages ## Build the release tarball, .deb and .rpm, with checksums (DIST=dist TARGET=aarch64-unknown-linux-gnu; see docs/internals/packaging.md)
+	@$(call need,rpm qemu-user)
 	$(call compile,--bin barque)
 	cluster-configs/packaging/package.sh $(ARGS) $(BARQUE) "$(or $(DIST),dist)"
+
+dist-client: client ## Build the client's tarball (DIST=dist/client TARGET=aarch64-apple-darwin)
+	cluster-configs/packaging/package-client.sh "$(CLIENT)" "$(or $(DIST),dist/client)"
 
 cli-docs: packages ## Regenerate docs/reference/cli.md from the help texts
 	$(call compile,--bin barque)
@@ -204,7 +248,7 @@ fabric8: packages
 SPARE_THREADS := 1
 # A further one for the simulator.
 test-rest: SPARE_THREADS := 2
-export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores < 8 ? cores + $(SPARE_THREADS) : 9)))
+export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 8 ? cores + $(SPARE_THREADS) : 9)))
 
 # Unless you have a wrapper of your own.
 TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(DEBUG_BUILD),$(CURDIR)/tests/tools/unoptimized-tests.sh))
