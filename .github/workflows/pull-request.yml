@@ -25,3 +25,6 @@ jobs:
     uses: ./.github/workflows/test.yml
     with:
       command: .ci/run
+
+  macos:
+    uses: ./.github/workflows/macos.yml

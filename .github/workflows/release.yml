@@ -48,22 +48,48 @@ jobs:
           path: dist/barque*
           if-no-files-found: error
 
+  macos:
+    uses: ./.github/workflows/macos.yml
+
   publish:
     if: github.event_name == 'push'
-    needs: package
+    needs: [package, macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+    env:
+      HAS_KEY: ${{ secrets.SIGNING_KEY != '' }}
     steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
+          path: dist
+      - name: Write the Homebrew formula and the checksums
+        run: |
+          homepage=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY
+          cluster-configs/packaging/homebrew.sh dist "$homepage" "$homepage/releases/download/$GITHUB_REF_NAME"
+          cd dist
+          sha256sum barque* >SHA256SUMS
+      - name: Install rpmsign
+        if: env.HAS_KEY == 'true'
+        run: sh tests/tools/packages.sh rpm
+      - name: Sign the packages and the checksums
+        if: env.HAS_KEY == 'true'
+        env:
+          SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
+          SIGNING_PASSPHRASE: ${{ secrets.SIGNING_PASSPHRASE }}
+        run: cluster-configs/packaging/sign.sh dist
+      - name: Warn of an unsigned release
+        if: env.HAS_KEY != 'true'
+        run: echo "::warning::The release is not signed, because the secret SIGNING_KEY is not set."
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
           PRERELEASE: ${{ contains(github.ref_name, '-') }}
         run: |
-          sha256sum barque* >SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" barque* SHA256SUMS --verify-tag --prerelease="$PRERELEASE" \
+          gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --prerelease="$PRERELEASE" \
             --notes "Before upgrading, read the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
