@@ -26,8 +26,6 @@ use prometheus_client::metrics::info::Info;
 const SESSION_GAUGES: &[&str] = &["sessions_open"];
 /// Clock ticks in a second, as Linux reports times of processes.
 const TICKS: f64 = 100.0;
-/// Bytes of a page of memory.
-const PAGE: f64 = 4096.0;
 
 /// Registers everything that is shown.
 pub fn register(
@@ -87,7 +85,8 @@ struct Process {
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let stat = files::read_text(Path::new("/proc/self/stat")).unwrap_or_default();
-        if let Some(usage) = Usage::parse(&stat) {
+        let status = files::read_text(Path::new("/proc/self/status")).unwrap_or_default();
+        if let Some(usage) = Usage::parse(&stat, &status) {
             let name = "process_cpu_seconds";
             counter(&mut encoder, name, "CPU time used, in seconds", usage.cpu_seconds)?;
             let name = "process_resident_memory_bytes";
@@ -115,8 +114,10 @@ struct Usage {
 }
 
 impl Usage {
-    /// From `/proc/PID/stat`, see proc(5).
-    fn parse(stat: &str) -> Option<Self> {
+    /// From `/proc/PID/stat` and `status`, see proc(5). The first counts resident memory in pages, whose size varies.
+    fn parse(stat: &str, status: &str) -> Option<Self> {
+        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let resident_kib = resident.split_whitespace().next()?.parse::<f64>().ok()?;
         // The name of the program may hold anything, blanks and brackets too.
         let (_, rest) = stat.rsplit_once(')')?;
         // The first field is the third of the manual's list.
@@ -126,7 +127,7 @@ impl Usage {
             cpu_seconds: (field(14)? + field(15)?) / TICKS,
             threads: field(20)?,
             virtual_bytes: field(23)?,
-            resident_bytes: field(24)? * PAGE,
+            resident_bytes: resident_kib * 1024.0,
         })
     }
 }
@@ -232,9 +233,9 @@ mod tests {
         let stat =
             "42 (a) b (c) S 1 42 42 0 -1 4194560 1 2 3 4 250 150 0 0 20 0 7 0 100 1048576 25 18446744073709551615";
         let expected =
-            Usage { cpu_seconds: 4.0, threads: 7.0, virtual_bytes: 1_048_576.0, resident_bytes: 25.0 * 4096.0 };
-        assert_eq!(Usage::parse(stat), Some(expected));
-        assert_eq!(Usage::parse("garbage"), None);
+            Usage { cpu_seconds: 4.0, threads: 7.0, virtual_bytes: 1_048_576.0, resident_bytes: 25.0 * 16_384.0 };
+        assert_eq!(Usage::parse(stat, "VmHWM:\t     800 kB\nVmRSS:\t     400 kB\n"), Some(expected));
+        assert_eq!(Usage::parse("garbage", "VmRSS: 1 kB"), None);
         let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files            1024   4096   files\n";
         assert_eq!(max_open_files(limits), Some(1024.0));
         assert_eq!(max_open_files("Max open files  unlimited unlimited files"), None);
