@@ -15,6 +15,7 @@
 //! A master and an agent that share a binary have a trial each.
 
 mod digest;
+mod elf;
 mod error;
 mod exec;
 mod protocol;
@@ -25,6 +26,7 @@ mod trial;
 mod upgrader;
 
 pub use digest::{Digest, InvalidDigest};
+pub use elf::architecture_of;
 pub use error::Error;
 pub use exec::exec;
 pub use protocol::{Action, CHUNK_BYTES, InvalidAction, MAX_BINARY_BYTES, Report, TIMEOUT_SECONDS, TrialReport};

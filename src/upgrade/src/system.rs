@@ -2,7 +2,8 @@
 //! These functions block, and belong on Tokio's blocking threads.
 
 use std::ffi::OsStr;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use barque_process::run::{Run, RunError};
 use nix::unistd::{AccessFlags, access};
 
+use crate::elf;
 use crate::error::{Error, failed};
 
 /// The running binary, even if its file has been replaced.
@@ -89,8 +91,20 @@ pub fn check_replaceable(path: &Path) -> Result<(), Error> {
     Ok(access(directory, AccessFlags::W_OK).map_err(io::Error::from).map_err(failed("write to", directory))?)
 }
 
+fn architecture(path: &Path) -> Result<Option<&'static str>, Error> {
+    let mut header = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(elf::HEADER_BYTES).read_to_end(&mut header));
+    read.map_err(failed("read", path))?;
+    Ok(elf::architecture_of(&header))
+}
+
 /// Fails unless a file is a Barque binary that runs here, and accepts this process's arguments and configuration.
 pub fn check_binary(path: &Path) -> Result<(), Error> {
+    if let (Some(new), Some(own)) = (architecture(path)?, architecture(Path::new(OWN_BINARY))?)
+        && new != own
+    {
+        return Err(Error::Check(format!("it is for {new}, and this machine is {own}; see docs/operate/arm64.md")));
+    }
     let version = stdout(run(path, ["--version"]));
     let version = version.map_err(|problem| Error::Check(format!("it does not run on this machine: {problem}")))?;
     if !version.starts_with("barque ") {
@@ -104,6 +118,14 @@ pub fn check_binary(path: &Path) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_binary_of_another_architecture_is_refused_without_running_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), b"\x7fELF\x01\x01\x01\0\0\0\0\0\0\0\0\0\x03\0\x28\0").unwrap();
+        let refusal = check_binary(file.path()).unwrap_err().to_string();
+        assert!(refusal.contains("it is for arm, and this machine is "), "{refusal}");
+    }
 
     #[test]
     fn the_unit_is_found_in_both_cgroup_versions() {

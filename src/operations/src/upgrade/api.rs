@@ -1,5 +1,6 @@
 //! The requests of an upgrade. Masters restart under them, so they are retried.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
@@ -106,11 +107,15 @@ impl Api {
         }
     }
 
-    /// The names of all Nodes.
-    pub async fn nodes(&self) -> Result<Vec<String>, CallError> {
+    /// The names of all Nodes, each with its architecture if it has reported one.
+    pub async fn nodes(&self) -> Result<BTreeMap<String, Option<String>>, CallError> {
         let list = self.0.json_with(Method::GET, "/api/v1/nodes", None, RETRIED).await?;
         let items = list["items"].as_array().into_iter().flatten();
-        Ok(items.filter_map(|node| node["metadata"]["name"].as_str()).map(ToOwned::to_owned).collect())
+        let entry = |node: &Value| {
+            let architecture = node["status"]["nodeInfo"]["architecture"].as_str().filter(|name| !name.is_empty());
+            Some((node["metadata"]["name"].as_str()?.to_owned(), architecture.map(str::to_owned)))
+        };
+        Ok(items.filter_map(entry).collect())
     }
 
     /// One attempt to get a Node.

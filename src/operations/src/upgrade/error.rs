@@ -21,6 +21,8 @@ pub enum UpgradeError {
     Size(PathBuf),
     #[error("{} has the checksum {found}, not {expected}; nothing was changed", path.display())]
     Checksum { path: PathBuf, found: Digest, expected: Digest },
+    #[error("{} is a macOS program: pass the Linux build for your machines; nothing was changed", .0.display())]
+    NotLinux(PathBuf),
     #[error("there is no member or node {0:?} to skip")]
     UnknownSkip(String),
     #[error("the cluster is not healthy: {0}. Run the command again once it is")]

@@ -17,7 +17,7 @@ use barque_admin::call::CallError;
 use barque_admin::messages::UpgradeState;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::status::ClusterStatus;
-use barque_upgrade::{Action, CHUNK_BYTES, Digest, MAX_BINARY_BYTES, Report};
+use barque_upgrade::{Action, CHUNK_BYTES, Digest, MAX_BINARY_BYTES, Report, architecture_of};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
@@ -31,6 +31,8 @@ const PARALLEL_CHECKS: usize = 16;
 const PARALLEL_UPLOADS: usize = 4;
 /// Between two lines about an upload.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+/// How Mach-O files begin: one for a 64-bit processor, and a universal one.
+const MACOS_MAGICS: [[u8; 4]; 2] = [[0xcf, 0xfa, 0xed, 0xfe], [0xca, 0xfe, 0xba, 0xbe]];
 
 /// What to do. The fields are the flags of `barque cluster upgrade`.
 #[derive(Debug)]
@@ -81,6 +83,9 @@ fn read_binary(path: &Path, expected: &Digest) -> Result<Vec<u8>, UpgradeError> 
     if found != *expected {
         return Err(UpgradeError::Checksum { path: path.to_owned(), found, expected: expected.clone() });
     }
+    if MACOS_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
+        return Err(UpgradeError::NotLinux(path.to_owned()));
+    }
     Ok(bytes)
 }
 
@@ -93,7 +98,8 @@ pub async fn run(args: &Options, connection: &RemoteArgs, output: &dyn Reporter)
     // So that the others stand in while the kubeconfig's master restarts.
     Remote::open(connection)?.learn().await;
     let api = Api(Remote::open(connection)?);
-    let mut upgrade = Upgrade { api, output, args, members: Vec::new(), is_half_done: false };
+    let architecture = architecture_of(&binary);
+    let mut upgrade = Upgrade { api, output, args, architecture, members: Vec::new(), is_half_done: false };
     output.note("Checking the cluster");
     let status = upgrade.api.healthy().await?.cluster;
     upgrade.inspect(&goal, &status).await?;
@@ -152,6 +158,8 @@ struct Upgrade<'a> {
     api: Api,
     output: &'a dyn Reporter,
     args: &'a Options,
+    /// That of the binary which is sent, if there is one and its header tells.
+    architecture: Option<&'static str>,
     members: Vec<Member>,
     /// A service has been restarted, by this command or an earlier one.
     is_half_done: bool,
@@ -198,7 +206,8 @@ impl Upgrade<'_> {
     /// Gets the report of every service that has none yet, or names all that cannot take part.
     async fn inspect(&mut self, goal: &Goal, status: &ClusterStatus) -> Result<(), UpgradeError> {
         let masters = status.members.iter().map(|member| Service { kind: Kind::Master, name: member.name.clone() });
-        let nodes = self.api.nodes().await?.into_iter().map(|name| Service { kind: Kind::Node, name });
+        let architectures = self.api.nodes().await?;
+        let nodes = architectures.keys().map(|name| Service { kind: Kind::Node, name: name.clone() });
         let mut services: Vec<Service> = masters.chain(nodes).collect();
         if let Some(name) = self.args.skip.iter().find(|name| services.iter().all(|service| service.name != **name))
             && self.members.is_empty()
@@ -215,7 +224,10 @@ impl Upgrade<'_> {
         for (service, report) in services.into_iter().zip(reports) {
             match report {
                 Ok(report) => {
-                    obstacles.extend(plan::step(goal, &report).err().map(|obstacle| format!("{service}: {obstacle}")));
+                    let node = architectures.get(&service.name).filter(|_| service.kind == Kind::Node);
+                    let obstacle = plan::architecture_obstacle(node.and_then(Option::as_deref), self.architecture)
+                        .or_else(|| plan::step(goal, &report).err());
+                    obstacles.extend(obstacle.map(|obstacle| format!("{service}: {obstacle}")));
                     self.members.push(Member { service, report });
                 }
                 Err(error @ CallError::Refused { code: 401 | 403, .. }) => return Err(error.into()),
@@ -342,5 +354,19 @@ impl Upgrade<'_> {
             self.output.note("Restarting the masters again, so that the feature level can rise");
         }
         self.roll(&Goal::Installed).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_macos_program_is_not_sent() {
+        let path = std::env::temp_dir().join(format!("barque-mach-o-{}", std::process::id()));
+        std::fs::write(&path, MACOS_MAGICS[0]).unwrap();
+        let read = read_binary(&path, &Digest::of(&MACOS_MAGICS[0]));
+        std::fs::remove_file(&path).unwrap();
+        assert!(matches!(read, Err(UpgradeError::NotLinux(_))), "{read:?}");
     }
 }

@@ -74,6 +74,14 @@ pub enum Obstacle {
     Unfinished(Digest),
     #[error("it does not run its installed binary, so it could not roll back: use --restart-only first")]
     NotInstalled,
+    #[error("it is {node}, and the binary is for {binary}; see docs/operate/arm64.md#upgrade-a-mixed-cluster")]
+    Architecture { node: String, binary: &'static str },
+}
+
+/// Why a node cannot run a binary. What is unknown here is left to the check on the machine.
+pub fn architecture_obstacle(node: Option<&str>, binary: Option<&'static str>) -> Option<Obstacle> {
+    let (node, binary) = (node?, binary?);
+    (node != binary).then(|| Obstacle::Architecture { node: node.to_owned(), binary })
 }
 
 /// The restart that a service still needs.
@@ -193,5 +201,14 @@ mod tests {
         };
         assert_eq!(order(Goal::Installed), ["master b", "master a", "node a"]);
         assert_eq!(order(Goal::Previous), ["node a", "master b", "master a"]);
+    }
+
+    #[test]
+    fn only_a_known_difference_of_architectures_is_an_obstacle() {
+        let found = architecture_obstacle(Some("arm64"), Some("amd64"));
+        assert_eq!(found, Some(Obstacle::Architecture { node: "arm64".to_owned(), binary: "amd64" }));
+        for (node, binary) in [(Some("arm64"), Some("arm64")), (None, Some("amd64")), (Some("arm64"), None)] {
+            assert_eq!(architecture_obstacle(node, binary), None);
+        }
     }
 }
