@@ -186,11 +186,9 @@ async fn run_docker(
     let mut object =
         node::node(options, &options.node_name, options.zones.first().map(String::as_str), &machine, port, world.now());
     object.status.get_or_insert_default().runtime_handlers = Some(Support::runtime_handlers(&info));
-    object
-        .metadata
-        .annotations
-        .get_or_insert_default()
-        .insert(machine::ANNOTATION.to_owned(), identity.current.encode());
+    let annotations = object.metadata.annotations.get_or_insert_default();
+    annotations.insert(machine::ANNOTATION.to_owned(), identity.current.encode());
+    annotations.extend(info.memory_limit.map(|has_cgroup| (machine::MEMORY_CGROUP.to_owned(), has_cgroup.to_string())));
     object.spec.get_or_insert_default().provider_id.clone_from(&config.provider_id);
     named_user::offer(&mut object);
     crate::pods::node_volumes::offer_backups(&mut object);

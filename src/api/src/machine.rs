@@ -11,6 +11,8 @@ use crate::k8s_openapi::api::core::v1::Node;
 
 /// The Node annotation that holds its [`MachineIdentity`] as JSON.
 pub const ANNOTATION: &str = "barque.dev/machine";
+/// The Node annotation that says whether the engine can limit memory: `true` or `false`. Older agents lack it.
+pub const MEMORY_CGROUP: &str = "barque.dev/memory-cgroup";
 /// The Node condition that is `True` while another machine claims to be the node. Its message names both.
 pub const DUPLICATE_CONDITION: &str = "DuplicateMachine";
 /// The Node condition that is `True` while a disk or the container runtime fails, so that no Pod can start.

@@ -18,7 +18,7 @@ const EARLY_WARNINGS: [&str; 8] = [
 /// The first generation in which early warnings are problems.
 const STRICT_GENERATION: u8 = 5;
 /// Warnings that are problems only from [`LATER_GENERATION`] on.
-const LATER_WARNINGS: [&str; 2] = ["CronJobFailing", "IngressUnprotected"];
+const LATER_WARNINGS: [&str; 3] = ["CronJobFailing", "IngressUnprotected", "NodeLimitsNotEnforced"];
 const LATER_GENERATION: u8 = 6;
 
 impl Health {

@@ -3,6 +3,7 @@
 use barque_admin::findings::Severity::{self, Critical, Warning};
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::machine::MEMORY_CGROUP;
 use barque_api::node_health::{self, FaultKind, Verdict};
 use barque_controllers::unfit_cause;
 
@@ -16,6 +17,8 @@ const FREE_DISK: &str = "free space in the agent's data directory (nodefs) or Do
                          the node takes Pods again only 5 minutes later; see docs/operate/node-resources.md";
 const RELIEVE: &str = "free some, or limit the Pods that use most; see docs/operate/node-resources.md";
 const DOCTOR: &str = "run `barque doctor` there, and read the agent's log";
+const ENABLE_MEMORY: &str = "on Raspberry Pi OS, add cgroup_enable=memory to the line in /boot/firmware/cmdline.txt, and \
+                             reboot; elsewhere, run `barque doctor` there";
 
 /// Kind, code, severity, effect and remedy. A disk keeps its code when eviction begins.
 const KNOWN: [(FaultKind, &str, Severity, &str, &str); 7] = [
@@ -107,7 +110,19 @@ fn describe(node: &Node, fault: &node_health::Fault<'_>) -> Option<Fault> {
     })
 }
 
-/// None for a silent node, whose conditions are stale.
+/// Not in the verdict: Pods run there, and a cluster may have no other kind of node.
+fn without_memory_cgroup(node: &Node) -> Option<Fault> {
+    (node.metadata.annotations.as_ref()?.get(MEMORY_CGROUP)? == "false").then(|| Fault {
+        code: "NodeLimitsNotEnforced",
+        subject: String::new(),
+        severity: Warning,
+        effect: "cannot enforce memory limits or measure Pods: there is no memory cgroup".to_owned(),
+        remedy: ENABLE_MEMORY.to_owned(),
+        since: None,
+    })
+}
+
+/// A silent node's conditions are stale, and do not count.
 pub fn faults(node: &Node) -> Vec<Fault> {
     let mut found: Vec<Fault> = Vec::new();
     for fault in Verdict::of(node).faults {
@@ -116,6 +131,7 @@ pub fn faults(node: &Node) -> Vec<Fault> {
             found.extend(describe(node, &fault));
         }
     }
+    found.extend(without_memory_cgroup(node));
     found
 }
 

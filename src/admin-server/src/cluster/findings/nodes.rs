@@ -150,6 +150,20 @@ mod tests {
     }
 
     #[test]
+    fn nodes_without_a_memory_cgroup_share_one_finding() {
+        let mut snapshot = cluster(&[("old", "True", "")]);
+        for (name, has_cgroup) in [("a", "false"), ("b", "true"), ("c", "false")] {
+            let metadata = json!({"name": name, "annotations": {"barque.dev/memory-cgroup": has_cgroup}});
+            let node = json!({"metadata": metadata, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+            snapshot.stage(&Op::Put(Key::new("nodes", "", name), Draft::encode(&Object::from_value(node).unwrap())));
+        }
+        let found = findings(&snapshot, Timestamp::UNIX_EPOCH);
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].code, "NodeLimitsNotEnforced");
+        assert_eq!(found[0].objects, ["a", "c"]);
+    }
+
+    #[test]
     fn a_conditions_type_stays_text() {
         assert!(of_nodes(&cluster(&[("a", "True", "Odd\u{1b}[2J\n!=True")])).0.ends_with("Odd [2J !"));
     }
