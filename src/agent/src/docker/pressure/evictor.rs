@@ -7,6 +7,7 @@ use barque_cgroups::{Group, Hierarchy};
 use barque_eviction::pods;
 use barque_eviction::signals::{Condition, Signal};
 use barque_eviction::thresholds::Breach;
+use barque_kubelet::procfs::memory_bytes;
 use barque_process::tick;
 use bollard::errors::Error;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -135,7 +136,7 @@ impl Manager {
     /// What a Pod uses of a signal's resource.
     async fn usage(&self, pod: &Desired, signal: Signal) -> Result<u64, Error> {
         Ok(match signal.condition() {
-            Condition::Memory => self.cgroup_usage(pod, Group::working_set).await?,
+            Condition::Memory => self.cgroup_usage(pod, memory_of).await?,
             Condition::Pid => self.cgroup_usage(pod, Group::pids).await?,
             Condition::Disk => {
                 let used = storage::measure(&self.runtime.shared.engine, pod).await?;
@@ -164,5 +165,27 @@ impl Manager {
             used += pid.and_then(|pid| read(&hierarchy.group_of(pid)?)).unwrap_or(0);
         }
         Ok(used)
+    }
+}
+
+/// Without the memory controller, the anonymous memory of the processes stands in. If every Pod counted as
+/// empty, the one that exhausts the node could be the last to go.
+fn memory_of(group: &Group) -> Option<u64> {
+    let anonymous = |pid: u32| memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon");
+    group.working_set().or_else(|| group.processes().into_iter().filter_map(anonymous).reduce(u64::saturating_add))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_measured_without_the_memory_controller() {
+        let dir = tempfile::tempdir().unwrap();
+        let mountinfo = format!("30 20 0:26 / {} rw - cgroup2 cgroup2 rw\n", dir.path().display());
+        let group = Hierarchy::parse(&mountinfo, dir.path()).unwrap().group("/");
+        assert_eq!(memory_of(&group), None);
+        std::fs::write(dir.path().join("cgroup.procs"), format!("{}\n", std::process::id())).unwrap();
+        assert!(memory_of(&group).is_some_and(|bytes| bytes > 0));
     }
 }
