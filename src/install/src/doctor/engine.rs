@@ -52,6 +52,10 @@ impl Engine {
             Some(Finding::warn("docker", reason, install))
         } else if self.has_security_option("name=rootless") {
             Some(Finding::warn("docker", "Docker is rootless, so Pods lack the Pod network and cgroups", install))
+        } else if matches!(self.version["Arch"].as_str(), Some("arm" | "386")) {
+            // The Node's label comes from the kernel, but Docker chooses images by its own architecture.
+            let reason = "Docker is a 32-bit program, so it pulls 32-bit images for this 64-bit node";
+            Some(Finding::warn("docker", reason, "install a 64-bit system"))
         } else {
             None
         }
@@ -92,6 +96,13 @@ mod tests {
             assert_eq!(found["level"], level, "{reason}");
             assert!(found["message"].as_str().unwrap().contains(reason), "{found}");
         }
+    }
+
+    #[test]
+    fn a_32_bit_engine_on_a_64_bit_kernel_is_named() {
+        let engine = |arch: &str| Engine { version: json!({"Arch": arch}), info: json!({"Architecture": "aarch64"}) };
+        assert!(engine("arm").objection().unwrap().message.contains("32-bit"));
+        assert!(engine("arm64").objection().is_none());
     }
 
     #[test]

@@ -24,6 +24,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(10);
 const GIB: u64 = 1 << 30;
 const LITTLE_SPACE: u64 = 2 * GIB;
 const USE_SUDO: &str = "run this with sudo";
+/// The kernel's command line on a Raspberry Pi. The firmware reads only its first line.
+const PI_COMMAND_LINE: &str = "/boot/firmware/cmdline.txt";
 
 /// Whether the first dotted number in a text is below a version.
 fn is_older(text: &str, minimum: &[u32]) -> bool {
@@ -120,7 +122,11 @@ pub(super) async fn kernel() -> Finding {
     }
     let unified = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     if !unified.contains("memory") && !Path::new("/sys/fs/cgroup/memory").exists() {
-        let remedy = "add cgroup_enable=memory to the kernel's command line, and reboot";
+        let remedy = if Path::new(PI_COMMAND_LINE).exists() {
+            format!("add cgroup_enable=memory to the end of the line in {PI_COMMAND_LINE}, and reboot")
+        } else {
+            "add cgroup_enable=memory to the kernel's command line, and reboot".to_owned()
+        };
         return Finding::warn("kernel", format!("{linux} has no memory cgroup, so limits are not enforced"), remedy);
     }
     if is_older(&release, &MIN_KERNEL) {
@@ -164,7 +170,7 @@ pub(super) fn address(host: &str) -> Finding {
     let remedy = format!("use an address of this machine ({})", own.join(", "));
     if let Some((_, interface)) = detect::addresses().iter().find(|(ip, _)| !ip.is_loopback() && resolved.contains(ip))
     {
-        return Finding::ok("address", format!("{host} is on {interface}"));
+        return on_interface(host, interface, Path::new("/sys/class/net"));
     }
     if resolved.is_empty() {
         return Finding::warn("address", format!("{host} does not resolve"), format!("add it to DNS, or {remedy}"));
@@ -181,6 +187,15 @@ pub(super) fn address(host: &str) -> Finding {
         return Finding::warn("address", message, format!("unless NAT forwards it here, {remedy}"));
     }
     Finding::fail("address", message, remedy)
+}
+
+/// Wi-Fi delays and loses heartbeats, more so while the card saves power.
+fn on_interface(host: &str, interface: &str, sysfs: &Path) -> Finding {
+    if sysfs.join(interface).join("phy80211").exists() {
+        let remedy = "prefer a cable, or turn off power saving: see docs/operate/arm64.md";
+        return Finding::warn("address", format!("{host} is on {interface}, which is Wi-Fi"), remedy);
+    }
+    Finding::ok("address", format!("{host} is on {interface}"))
 }
 
 /// Clouds give machines a public IPv4 address that is on none of their interfaces.
@@ -272,6 +287,14 @@ mod tests {
     fn one_slow_sync_is_no_slow_disk() {
         let level = |times: [u64; 3]| judge_syncs(times.map(Duration::from_millis).to_vec()).level;
         assert_eq!((level([1, 900, 2]), level([30, 1, 40])), (Level::Ok, Level::Warn));
+    }
+
+    #[test]
+    fn an_address_on_wifi_gets_a_warning() {
+        let sysfs = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(sysfs.path().join("wlan0/phy80211")).unwrap();
+        let levels = ["eth0", "wlan0"].map(|interface| on_interface("10.0.0.1", interface, sysfs.path()).level);
+        assert_eq!(levels, [Level::Ok, Level::Warn]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use barque_watchdog::{Directory, Unusable};
 use super::report::Finding;
 
 const PROVE: &str = "drain the node and run `barque doctor --test-watchdog`, which resets the machine";
+const RELEASE: &str = "if that is systemd, set RuntimeWatchdogSec=0 and reboot: see docs/operate/fencing.md";
 
 /// Neither loads a module nor opens a device.
 pub(super) fn check(options: &Options) -> Finding {
@@ -20,6 +21,8 @@ pub(super) fn check(options: &Options) -> Finding {
     let message = format!("Pods on this node fail over only with a fence command: {problem}");
     if problem == Unusable::Off {
         Finding::ok("watchdog", message)
+    } else if problem == Unusable::Busy {
+        Finding::warn("watchdog", message, RELEASE)
     } else if doubt == Some(problem) {
         Finding::warn("watchdog", message, PROVE)
     } else {
