@@ -14,6 +14,7 @@ pub mod crd;
 pub mod hex;
 pub mod json;
 mod json_span;
+pub mod load_balancer;
 pub mod member;
 pub mod names;
 pub mod networks;

@@ -10,3 +10,9 @@ pub mod vault;
 
 /// The newest level that this version reads. `barque_raft::features` has the table of levels.
 pub const FEATURE_LEVEL: u32 = 4;
+
+/// Of so many voters, how many decide together.
+#[must_use]
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}

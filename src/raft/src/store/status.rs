@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub use barque_raft_model::majority;
 use barque_store::{MasterId, Revision, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -38,12 +39,6 @@ impl Role {
             Self::Stopped => "stopped",
         }
     }
-}
-
-/// Of so many voters, how many decide together.
-#[must_use]
-pub fn majority(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 /// A member of the group.
