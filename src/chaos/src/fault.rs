@@ -1,5 +1,6 @@
 //! What can go wrong on a machine.
 
+#[cfg(target_os = "linux")]
 use crate::hosts::BedError;
 
 /// A program on a machine.
@@ -141,6 +142,7 @@ pub enum FaultError {
     #[error("process {0}: {1}")]
     Signal(u32, nix::errno::Errno),
     /// Test hosts fail.
+    #[cfg(target_os = "linux")]
     #[error(transparent)]
     Hosts(#[from] BedError),
     /// Other [`Machines`](crate::Machines) fail.
