@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_chaos::Fault::Hang;
 use barque_chaos::{FaultError, Machines, Program};
+use barque_drill::{DrillError, Injection, Master};
 use barque_process::errors;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -13,10 +14,10 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::DrillError;
-use super::choice::Choice;
-use super::victims::{Master, Target};
 use crate::dev::{self, DevError};
+
+/// For a member's process to end, so that it can be started again.
+const RESTART_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A line of `cluster.json`.
 #[derive(Deserialize)]
@@ -31,10 +32,10 @@ struct Listed {
 
 impl Listed {
     /// Whether a fault hits it: with a zone its nodes fall.
-    fn falls(&self, fault: Choice, victims: &[Master]) -> bool {
+    fn falls(&self, hits_zone: bool, victims: &[Master]) -> bool {
         let is_node = self.role == "agent";
         let is_hit = |victim: &Master| if is_node { victim.zone == self.zone } else { victim.name == self.name };
-        (!is_node || fault.target() == Target::Zone) && victims.iter().any(is_hit)
+        (!is_node || hits_zone) && victims.iter().any(is_hit)
     }
 }
 
@@ -70,11 +71,11 @@ impl DevMembers {
 
     /// A host is partitioned as a whole, so it must have no other master: the check for a
     /// remaining quorum has not counted that one.
-    pub fn hit_by(dir: &Path, fault: Choice, victims: &[Master]) -> Result<Self, DrillError> {
+    pub fn hit_by(dir: &Path, injection: Injection, victims: &[Master]) -> Result<Self, DrillError> {
         let (hit, spared): (Vec<_>, Vec<_>) =
-            listed(dir, victims)?.into_iter().partition(|member| member.falls(fault, victims));
+            listed(dir, victims)?.into_iter().partition(|member| member.falls(injection.hits_zone(), victims));
         let shares_host = |other: &Listed| other.host.is_some() && hit.iter().any(|member| member.host == other.host);
-        if fault.means().drops_packets()
+        if injection.drops_packets()
             && let Some(other) = spared.iter().find(|other| other.role != "agent" && shares_host(other))
         {
             let problem = format!("{} would be partitioned too: give each master its own host", other.name);
@@ -113,7 +114,7 @@ impl Machines for DevMembers {
 
     /// Waits until its process is gone.
     fn start_program(&self, name: &str, _: Program) -> Result<(), FaultError> {
-        let end = Instant::now() + super::ROUND_DEADLINE;
+        let end = Instant::now() + RESTART_TIMEOUT;
         self.runtime.block_on(async {
             while let Err(error) = dev::restart(&self.dir, name).await {
                 if Instant::now() > end {
@@ -160,7 +161,6 @@ impl Machines for DevMembers {
 mod tests {
     use serde_json::json;
 
-    use super::super::Fault;
     use super::*;
 
     fn master(name: &str, zone: &str) -> Master {
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn with_a_zone_its_nodes_fall() {
         let line = |name: &str, role: &str, zone: &str| json!({"name": name, "role": role, "zone": zone, "pid": 7});
-        let hit_by = |fault, victims: &[Master]| -> Vec<String> {
+        let hit_by = |hits_zone, victims: &[Master]| -> Vec<String> {
             let all = json!([
                 line("m1", "leader", "a"),
                 line("m2", "follower", "b"),
@@ -180,12 +180,9 @@ mod tests {
                 line("sim-2", "agent", "b"),
             ]);
             let all: Vec<Listed> = serde_json::from_value(all).unwrap();
-            all.into_iter()
-                .filter(|member| member.falls(Choice::Whole(fault), victims))
-                .map(|member| member.name)
-                .collect()
+            all.into_iter().filter(|member| member.falls(hits_zone, victims)).map(|member| member.name).collect()
         };
-        assert_eq!(hit_by(Fault::KillZone, &[master("m1", "a")]), ["m1", "sim-1"]);
-        assert_eq!(hit_by(Fault::KillLeader, &[master("m1", "a")]), ["m1"]);
+        assert_eq!(hit_by(true, &[master("m1", "a")]), ["m1", "sim-1"]);
+        assert_eq!(hit_by(false, &[master("m1", "a")]), ["m1"]);
     }
 }

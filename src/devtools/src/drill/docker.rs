@@ -9,12 +9,10 @@ use barque_agent::AgentError;
 use barque_agent::containers::{Container, Containers, Settings};
 use barque_agent::options::DEFAULT_DOCKER_SOCKET;
 use barque_chaos::Fault;
+use barque_drill::{DrillError, Master};
 use barque_process::errors;
 use futures::future::join_all;
 use tokio::time::Instant;
-
-use super::DrillError;
-use super::victims::Master;
 
 /// The containers of all members.
 #[derive(Clone)]

@@ -67,8 +67,8 @@ fn a_firewall_costs_one_voter_and_low_bandwidth_none() {
     assert_eq!(hit(&["a", "b", "c"], Partial::LowBandwidth).unwrap().len(), 3);
 }
 
-#[tokio::test]
-async fn partial_faults_are_chosen_like_others_and_refused_where_they_cannot_work() {
+#[test]
+fn partial_faults_are_chosen_like_others_and_refused_where_they_cannot_work() {
     let parse = |line: &str| {
         let matches =
             ExtendedDrillArgs::augment_args(clap::Command::new("drill")).try_get_matches_from(line.split(' '));
@@ -77,8 +77,19 @@ async fn partial_faults_are_chosen_like_others_and_refused_where_they_cannot_wor
     assert_eq!(parse("drill").faults, [Fault::KillLeader, Fault::PauseLeader, Fault::Transfer].map(Choice::Whole));
     let args = parse("drill --faults stop-docker,transfer --stateful nfs");
     assert_eq!(args.faults, [Choice::Partial(Partial::StopDocker), Choice::Whole(Fault::Transfer)]);
-    let refusal = Injector::new(&args.base, &args.faults, &[]).await.err().unwrap().to_string();
+    let refusal = faults::check(&args.base, &args.faults).unwrap_err().to_string();
     assert!(refusal.starts_with("the fault stop-docker cannot be used with a stateful writer"), "{refusal}");
+}
+
+#[test]
+fn only_a_transfer_and_a_command_need_no_place() {
+    let without: Vec<_> =
+        Choice::value_variants().iter().copied().filter(|fault| Injection::of(*fault).is_none()).collect();
+    assert_eq!(without, [Fault::Transfer, Fault::CommandLeader].map(Choice::Whole));
+    let zone = Injection::of(Choice::Whole(Fault::CutZone)).unwrap();
+    assert!(zone.hits_zone() && zone.drops_packets() && !zone.is_partial());
+    let docker = Injection::of(Choice::Partial(Partial::StopDocker)).unwrap();
+    assert!(docker.hits_docker() && docker.is_partial() && !docker.hits_zone());
 }
 
 #[test]

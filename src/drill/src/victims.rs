@@ -10,7 +10,7 @@ use barque_chaos::Fault::{
     PowerOff, Terminate, Throttle,
 };
 use barque_chaos::Program::{Barque, Docker};
-use barque_raft::majority;
+use barque_raft_model::majority;
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -21,6 +21,7 @@ use super::{DrillError, Fault};
 /// A master as the cluster describes it.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[non_exhaustive]
 pub struct Master {
     /// Its name.
     pub name: String,

@@ -11,7 +11,7 @@ use barque_admin::remote::Remote;
 use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
 use barque_chaos::observer::Load;
-use barque_network::balancer::Holder;
+use barque_model::load_balancer::Holder;
 use futures::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
