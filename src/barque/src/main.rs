@@ -19,5 +19,5 @@ fn main() -> ExitCode {
 
 #[cfg(any(not(target_os = "linux"), barque_client))]
 fn main() -> ExitCode {
-    barque_client::main::<barque_client::LinuxOnly>(concat!(env!("BARQUE_VERSION"), " client"))
+    barque_client::main::<barque_client::ClientCommand>(concat!(env!("BARQUE_VERSION"), " client"))
 }

@@ -91,7 +91,7 @@ fn grouped(cli: Command, path: &str, tasks: Groups, example: fn(&str) -> Option<
 mod tests {
     use super::*;
 
-    type Cli = crate::cli::Cli<crate::linux_only::LinuxOnly>;
+    type Cli = crate::cli::Cli<crate::client_build::ClientCommand>;
 
     fn help(line: &str) -> String {
         Cli::read(line.split(' ')).unwrap_err().to_string()

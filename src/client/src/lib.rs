@@ -5,6 +5,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
 
 mod cli;
+mod client_build;
 mod cmd;
 mod help;
 mod linux_only;
@@ -14,7 +15,7 @@ mod remote;
 #[doc(hidden)]
 pub use {
     cli::{Cli, Commands, Invocation},
-    linux_only::LinuxOnly,
+    client_build::ClientCommand,
     program::main,
 };
 
@@ -23,6 +24,6 @@ pub use {
 pub mod shared {
     pub use crate::cmd::cluster::data;
     pub use crate::cmd::release::api::seconds;
-    pub use crate::cmd::{claim_backups, output, remedy, unproven_dumps};
+    pub use crate::cmd::{claim_backups, drill, output, remedy, restore_flags, unproven_dumps};
     pub use crate::remote::runtime;
 }

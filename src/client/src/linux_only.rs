@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 
 use crate::cli::Commands;
 
-/// The commands of `barque-machine`. A test there keeps the two equal.
+/// The commands of `barque-machine`, except `drill`. A test there keeps the two equal.
 const NAMES: &[&str] = &[
     "dev",
     "install",
@@ -18,22 +18,21 @@ const NAMES: &[&str] = &[
     "init",
     "join",
     "join-node",
-    "drill",
     "restore",
     "recover",
 ];
 
-/// A command that this build lacks, by its name. It takes any arguments, so that its error is the only one.
+/// A command or flag that this build lacks. A command takes any arguments, so that its error is the only one.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`barque {0}` needs the Linux build, and this is the client build. Run it on one of the cluster's machines, or in a \
+    "`{0}` needs the Linux build, and this is the client build. Run it on one of the cluster's machines, or in a \
      Linux virtual machine; see docs/start/laptop.md"
 )]
-pub struct LinuxOnly(String);
+pub struct LinuxOnly(pub(crate) String);
 
 impl FromArgMatches for LinuxOnly {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(matches.subcommand_name().unwrap_or_default().to_owned()))
+        Ok(Self(format!("barque {}", matches.subcommand_name().unwrap_or_default())))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

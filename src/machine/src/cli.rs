@@ -3,6 +3,7 @@
 use std::error::Error;
 
 use barque_client::Commands;
+use barque_client::shared::drill::DrillCommand;
 use barque_client::shared::runtime;
 use barque_devtools::dev;
 use barque_devtools::dev::args::DevArgs;
@@ -13,7 +14,6 @@ use crate::cmd::agent::AgentArgs;
 use crate::cmd::certs::CertsArgs;
 use crate::cmd::dns_server::DnsServerArgs;
 use crate::cmd::doctor::DoctorArgs;
-use crate::cmd::drill::DrillCommand;
 use crate::cmd::init::InitArgs;
 use crate::cmd::install::InstallArgs;
 use crate::cmd::join::JoinArgs;

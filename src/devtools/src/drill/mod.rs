@@ -22,7 +22,7 @@ pub async fn execute(extended: ExtendedDrillArgs) -> Result<(), DrillError> {
     let place: Box<dyn Place> = match (&args.dir, &args.docker) {
         (Some(dir), _) => Box::new(DevPlace::open(dir, &injections)?),
         (None, Some(label)) => Box::new(DockerPlace::open(label.as_deref(), &injections, drill.members()).await?),
-        (None, None) => Box::new(Prompt::default()),
+        (None, None) => Box::<Prompt>::default(),
     };
     drill.run(place).await
 }

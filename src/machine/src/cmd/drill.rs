@@ -3,60 +3,21 @@
 use std::error::Error;
 use std::time::Duration;
 
-use barque_devtools::drill::{self, DrillArgs, ExtendedDrillArgs};
-use barque_install::restore;
-use clap::Args;
-
-use crate::cmd::dump_trial;
-use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
+use barque_client::shared::drill::DrillCommand;
 use barque_client::shared::output::Output;
 use barque_client::shared::remedy::addressed;
-use barque_client::shared::seconds;
 use barque_client::shared::unproven_dumps;
+use barque_devtools::drill;
+use barque_install::restore;
 
-/// Options of `barque drill`.
-#[derive(Debug, Args)]
-pub struct DrillCommand {
-    #[command(flatten)]
-    pub args: ExtendedDrillArgs,
-    /// Output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    pub output: Output,
-    #[command(flatten, next_help_heading = "Options for a restore drill")]
-    restore: Box<RestoreDrillArgs>,
-}
-
-#[derive(Debug, Args)]
-struct RestoreDrillArgs {
-    /// Inject no faults, but restore a backup into a temporary directory and read it back. SOURCE is a file
-    /// or s3://BUCKET/PREFIX; without it, a new backup is taken.
-    #[arg(long, value_name = "SOURCE", conflicts_with_all = fault_flags())]
-    restore: Option<Option<String>>,
-    /// Also load each dump in an isolated scratch Pod of the running cluster, and fail if one is not loaded.
-    #[arg(long, requires = "restore")]
-    load_dumps: bool,
-    /// How long each dump may take to load.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds, requires = "load_dumps")]
-    load_timeout: u64,
-    #[command(flatten)]
-    credentials: CredentialArgs,
-    #[command(flatten)]
-    plan: PlanArgs,
-}
-
-/// The flags that a restore drill would ignore.
-fn fault_flags() -> Vec<clap::Id> {
-    let all = DrillArgs::augment_args(clap::Command::new(""));
-    let own = all.get_arguments().filter(|flag| !flag.is_global_set() && flag.get_id().as_str() != "json");
-    own.map(|flag| flag.get_id().clone()).collect()
-}
+use crate::cmd::{dump_trial, restore_flags};
 
 /// Runs the drill.
-pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
+pub async fn run(DrillCommand { mut args, output, restore, .. }: DrillCommand) -> Result<(), Box<dyn Error>> {
     args.base.json |= output == Output::Json;
     let Some(source) = &restore.restore else { return Ok(drill::execute(args).await?) };
     let args = args.base;
-    let credentials = restore.credentials.credentials();
+    let credentials = restore_flags::credentials(&restore.credentials);
     // Before the backups are read, which may take hours.
     let cluster = if restore.load_dumps {
         Some(dump_trial::Cluster::connect(&args.remote, Duration::from_secs(restore.load_timeout)).await?)
@@ -64,7 +25,8 @@ pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Re
         None
     };
     let restore::DrillOutcome { report, volumes, plan, .. } =
-        restore::run_drill(source.as_deref(), &credentials, &args.remote, restore.plan.options()).await?;
+        restore::run_drill(source.as_deref(), &credentials, &args.remote, restore_flags::plan_options(&restore.plan))
+            .await?;
     let output = if args.json { Output::Json } else { Output::Text };
     let (mut json, mut text) = (serde_json::to_value(&report)?, report.to_string());
     json["volumes"] = serde_json::to_value(&volumes)?;

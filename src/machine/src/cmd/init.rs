@@ -83,7 +83,7 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
     let networks = args.network.networks();
     if let Some(backup) = args.restore.request(&networks, args.preflight.skip_checks) {
         args.preflight.machine(&identity, reach, &place).await?;
-        let plan = args.restore.plan.options();
+        let plan = args.restore.plan_options();
         restore::write_master(&backup, plan, &identity, &place, args.server.clone(), None, false).await?;
         restore::finish(&place)?;
         outln!("Cluster restored. Start its first master:");

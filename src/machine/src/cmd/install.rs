@@ -106,7 +106,7 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
     };
     match args.restore.request(&request.networks, request.skip_checks) {
         Some(backup) => {
-            let mut plan = args.restore.plan.options();
+            let mut plan = args.restore.plan_options();
             plan.can_delete_nodes = true;
             install::install(&request, Some(&backup), plan).await?;
             if args.delete_absent_nodes || plan.is_copy {
