@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use barque_pki::tls;
 use barque_process::journal::{self, Priority};
-use barque_process::{errors, outln, stdout};
+use barque_process::{outln, stdout};
 
 use crate::cli::{Cli, Commands, Invocation, VERSION};
 use crate::cmd::{apply, generate, release, remedy};
@@ -33,7 +33,7 @@ pub fn main<L: Commands>(version: &'static str) -> ExitCode {
             if let Some(release::streams::Exited(code)) = error.downcast_ref() {
                 return ExitCode::from(*code);
             }
-            journal::print(Priority::Error, &format!("barque: {}", remedy::addressed(errors::chain(&*error))));
+            journal::print(Priority::Error, &format!("barque: {}", remedy::relayed_error(&*error)));
             failure
         }
     }

@@ -87,10 +87,10 @@ pub async fn take_all(
                 state
                     .problem
                     .iter()
-                    .for_each(|problem| output.note(format!("Warning: claim {namespace}/{claim}: {problem}")));
+                    .for_each(|problem| output.relay(format!("Warning: claim {namespace}/{claim}: {problem}")));
                 taken.push(state);
             }
-            Err(error) => output.note(format!(
+            Err(error) => output.relay(format!(
                 "claim {namespace}/{claim} was not backed up: {}",
                 barque_process::errors::chain(&error)
             )),

@@ -8,7 +8,7 @@ use barque_operations::Reporter;
 use barque_process::{err, outln};
 use serde_json::Value;
 
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::relayed;
 
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -28,22 +28,27 @@ impl Output {
 
     /// Prints progress or advice. With JSON it goes to standard error, so that standard output stays parseable.
     pub fn note(self, text: impl Display) {
-        let text = addressed(text);
         match self {
             // A reader that has gone must not end the operation.
             Self::Json => drop(writeln!(io::stderr(), "{text}")),
             Self::Text => outln!("{text}"),
         }
     }
+
+    /// A note with a master's text. Its commands get the connection options.
+    pub fn relay(self, text: impl Display) {
+        self.note(relayed(text));
+    }
 }
 
+/// `barque-operations` reports its own text and the masters'.
 impl Reporter for Output {
     fn note(&self, text: &str) {
-        Output::note(*self, text);
+        self.relay(text);
     }
 
     fn warn(&self, text: &str) {
-        let _ = writeln!(io::stderr(), "warning: {}", addressed(text));
+        let _ = writeln!(io::stderr(), "warning: {}", relayed(text));
     }
 
     /// Overwrites the terminal's current line.

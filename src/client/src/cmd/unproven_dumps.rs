@@ -3,17 +3,20 @@
 use barque_admin::network::abridged;
 use barque_admin::volume_backups::VolumeBackup;
 
+use crate::cmd::remedy::Remedy;
+
 /// Takes the backups that were read, each with its claim as `NAMESPACE/NAME`. `None` unless one is a dump.
 pub fn note<'a>(read: impl IntoIterator<Item = (String, &'a VolumeBackup)>) -> Option<String> {
     let dumps = read.into_iter().filter(|(_, backup)| backup.consistency == "command");
     let mut claims: Vec<String> = dumps.map(|(claim, _)| claim).collect();
     claims.dedup();
     let (namespace, name) = claims.first()?.split_once('/')?;
+    let restore = Remedy::new("barque volume restore {} -n {} --to {}-trial", &[name, namespace, name]);
     Some(format!(
         "Dumps were read but not loaded, so a restore may still fail: {}.\n\
          To load them in scratch Pods, run the restore drill with --load-dumps.\n\
-         To prove one, run `barque volume restore {name} -n {namespace} --to {name}-trial`, and mount that claim in a \
-         Pod that has the restore command; see docs/operate/volume-backups.md#prove-that-a-dump-loads",
+         To prove one, run `{restore}`, and mount that claim in a Pod that has the restore command; \
+         see docs/operate/volume-backups.md#prove-that-a-dump-loads",
         abridged(claims.iter().cloned())
     ))
 }

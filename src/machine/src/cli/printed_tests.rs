@@ -31,7 +31,6 @@ const TEMPLATES: &[(&str, &[&str])] = &[
     ("cluster cancel {kind}", &["cluster cancel upgrade"]),
     ("cluster team allow {", &["cluster team allow a nfs"]),
     ("cluster team {verb}", &["cluster team create a --existing --load-balancers 1", "cluster team allow a nfs"]),
-    ("cluster team create {name} --existing {flags}", &["cluster team create a --existing --load-balancers 0"]),
     ("cluster upgrade {subject}", &["cluster upgrade --binary a --sha256 HEX", "cluster upgrade --restart-only"]),
     ("cluster {command}", &["cluster revoke member 1", "cluster revoke node a", "cluster rotate-ca"]),
     ("install --server {server} {token}", &["install --server a TOKEN --role node --zone a --replace a"]),
@@ -43,12 +42,15 @@ const TEMPLATES: &[(&str, &[&str])] = &[
     ("volume {repository}", &[]),
 ];
 
+/// What the template of a typed remedy follows.
+const REMEDIES: [&str; 2] = ["Remedy::new(", "Remedy::inline("];
+
 /// The files below a directory that hold the product's code.
 fn sources(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.contains("tests") || name == "remedy.rs" {
+        if name.contains("tests") || name == "remedy" {
             continue;
         }
         if entry.path().is_dir() {
@@ -74,6 +76,8 @@ fn commands<'a>(definition: &clap::Command, code: &'a str) -> Vec<&'a str> {
         let (before, rest) = (&code[..at], &code[at + program.len()..]);
         if before.ends_with('`') || before.ends_with("`sudo ") {
             found.extend(rest.split('`').next());
+        } else if REMEDIES.iter().any(|call| before.trim_end_matches(['"', '\n']).ends_with(call)) {
+            found.extend(rest.split('"').next());
         } else if ["\"", "\"  ", ": ", "sudo ", "see "].iter().any(|start| before.ends_with(start)) {
             let ends = ["\"", ",", " #", " &&", "\\n", " in the project"];
             let command = &rest[..ends.iter().filter_map(|end| rest.find(end)).min().unwrap_or(0)];
@@ -122,4 +126,36 @@ fn every_printed_command_parses() {
     }
     assert!(rejected.is_empty(), "{}", rejected.join("\n"));
     assert!(count > 200, "only {count} commands were found");
+}
+
+/// How many items the array has whose opening bracket precedes `text`.
+fn array_length(text: &str) -> usize {
+    let (mut depth, mut length, mut is_in_item) = (0_u32, 0, false);
+    for c in text.chars().filter(|c| !c.is_whitespace()) {
+        match c {
+            ']' if depth == 0 => break,
+            ',' if depth == 0 => is_in_item = false,
+            _ => {
+                length += usize::from(!is_in_item);
+                is_in_item = true;
+                depth = depth + u32::from("([".contains(c)) - u32::from(")]".contains(c));
+            }
+        }
+    }
+    length
+}
+
+/// A mismatch would panic, and most remedies are printed only after a rare failure.
+#[test]
+fn every_remedy_has_a_value_for_each_placeholder() {
+    let mut count = 0;
+    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
+        let code = code(&path);
+        for call in REMEDIES.iter().flat_map(|name| code.split(*name).skip(1)) {
+            let (template, values) = call.split_once("&[").unwrap();
+            assert_eq!(template.matches("{}").count(), array_length(values), "{}: {template}", path.display());
+            count += 1;
+        }
+    }
+    assert!(count > 40, "only {count} remedies were found");
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use barque_client::shared::drill::DrillCommand;
 use barque_client::shared::output::Output;
-use barque_client::shared::remedy::addressed;
 use barque_client::shared::unproven_dumps;
 use barque_devtools::drill;
 use barque_install::restore;
@@ -46,7 +45,7 @@ pub async fn run(DrillCommand { mut args, output, restore, .. }: DrillCommand) -
     {
         match output {
             Output::Json => output.note(note),
-            Output::Text => text.insert_str(last_line, &format!("{}\n", addressed(note))),
+            Output::Text => text.insert_str(last_line, &format!("{note}\n")),
         }
     }
     text.insert_str(last_line, &plan.to_string());

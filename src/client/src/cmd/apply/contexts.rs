@@ -5,7 +5,6 @@
 
 use barque_admin::call::CallError;
 use barque_admin::routes::releases::{Applied, RevisionId};
-use barque_process::errors::chain;
 use barque_process::{err, out};
 use serde_json::{Value, json};
 
@@ -19,6 +18,7 @@ use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::error::HookError;
 use crate::cmd::release::wait::until_healthy;
+use crate::cmd::remedy::Remedy;
 
 /// Where the release stands on one cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +115,7 @@ async fn roll_out(steps: &mut [Step<'_>], request: Request<'_>) -> Result<(), Ap
         let step = &mut rest[0];
         let Err(error) = step.apply(request).await else { continue };
         step.state = State::after(&error, step.changed.is_some());
-        step.cluster.note(chain(&error));
+        step.cluster.note(step.cluster.explain(&error));
         for done in earlier.iter_mut().rev() {
             done.undo().await;
         }
@@ -155,7 +155,7 @@ impl<'a> Step<'a> {
         let undone = match api::rollback(&cluster.remote, id, id.revision.saturating_sub(1), false).await {
             Ok(undone) => undone,
             Err(error) => {
-                cluster.note(chain(&error));
+                cluster.note(cluster.explain(&error));
                 let is_unknown = matches!(error, ReleaseError::UnknownOutcome { .. });
                 self.state = if is_unknown { State::Unknown } else { State::NotRolledBack };
                 return;
@@ -164,12 +164,12 @@ impl<'a> Step<'a> {
         self.state = State::RolledBack;
         err!("{}", undone.lines(&cluster.prefix));
         for note in undone.notes() {
-            cluster.note(note);
+            cluster.relay(note);
         }
         if let Some(recorded) = &undone.release
             && let Err(error) = until_healthy(cluster, &recorded.id).await
         {
-            cluster.note(format!("Warning: the rollback is not healthy: {}", chain(&error)));
+            cluster.note(format!("Warning: the rollback is not healthy: {}", cluster.explain(&error)));
         }
     }
 
@@ -178,18 +178,18 @@ impl<'a> Step<'a> {
         if !matches!(self.state, State::NotRolledBack | State::Unknown | State::Superseded) {
             return None;
         }
-        if let Some(id) = self.changed.as_ref().filter(|_| self.state != State::Superseded) {
-            if id.revision == 1 {
-                return Some(self.cluster.command(&["remove", &id.name, "-n", &id.namespace]));
+        let remedy = match (self.changed.as_ref().filter(|_| self.state != State::Superseded), &self.preview.release) {
+            (Some(id), _) if id.revision == 1 => Remedy::new("barque remove {} -n {}", &[&id.name, &id.namespace]),
+            (Some(id), _) => {
+                let to = id.revision.saturating_sub(1).to_string();
+                Remedy::new("barque rollback {} -n {} --to {}", &[&id.name, &id.namespace, &to])
             }
-            let to = id.revision.saturating_sub(1).to_string();
-            return Some(self.cluster.command(&["rollback", &id.name, "-n", &id.namespace, "--to", &to]));
-        }
-        let mut words = vec!["history", request.release(&self.manifests)];
-        if let Some(recorded) = &self.preview.release {
-            words = vec!["history", &recorded.id.name, "-n", &recorded.id.namespace];
-        }
-        Some(self.cluster.command(&words))
+            (None, Some(recorded)) => {
+                Remedy::new("barque history {} -n {}", &[&recorded.id.name, &recorded.id.namespace])
+            }
+            (None, None) => Remedy::new("barque history {}", &[request.release(&self.manifests)]),
+        };
+        Some(self.cluster.command(&remedy))
     }
 
     fn line(&self, request: Request<'_>) -> String {

@@ -11,6 +11,7 @@ use crate::cmd::image::error::ImageError;
 use crate::cmd::release::cluster::ContextsError;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::error::HookError;
+use crate::cmd::remedy::Remedy;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
@@ -66,7 +67,10 @@ pub enum ApplyError {
     NoHooks,
     #[error("{rejected} of {total} objects rejected; nothing was changed")]
     Rejected { rejected: usize, total: usize },
-    #[error("this cluster has no atomic apply; upgrade it, or pipe the output of `-o yaml` to `kubectl apply -f -`")]
+    #[error(
+        "this cluster has no atomic apply; upgrade it, or pipe the output of `-o yaml` to `{remedy}`",
+        remedy = Remedy::new("kubectl apply -f -", &[])
+    )]
     Unsupported,
     #[error("this cluster cannot start services in order; upgrade all of its masters, or pass --waive depends_on")]
     NoStartOrder,
@@ -75,7 +79,7 @@ pub enum ApplyError {
     #[error("no response: either all objects were applied or none; to finish, repeat with --idempotency-key {key}")]
     UnknownOutcome { key: String },
     #[error("{job} {outcome}. The rest of the release was not applied; see `{logs}`")]
-    FirstJob { job: String, outcome: String, logs: String },
+    FirstJob { job: String, outcome: String, logs: Remedy },
     #[error("no cluster was changed: {context}")]
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]

@@ -11,7 +11,6 @@ use barque_api::hooks::{self, Run, accompanies, entries, is_hook, name};
 use barque_api::manifest::{RUN_FIRST, runs_first};
 use barque_pipeline::pipeline::releases::references;
 use barque_process::err;
-use barque_process::errors::chain;
 use barque_store::Key;
 use serde_json::{Value, json};
 
@@ -452,12 +451,12 @@ impl First<'_> {
         for phase in ["post-install", "post-upgrade"] {
             let Err(error) = self.runner().finish(id, phase, &plan.runs, &plan.hooks).await else { continue };
             if let Some(failure) = &failure {
-                self.cluster.note(chain(failure));
+                self.cluster.note(self.cluster.explain(failure));
             }
             if let HookError::Unfinished { source, .. } = &error
                 && matches!(**source, HookError::Stopped { has_failed: true, .. })
                 && rolls_back
-                && let Some(outcome) = self.roll_back(id, source.to_string()).await
+                && let Some(outcome) = self.roll_back(id, self.cluster.explain(source)).await
             {
                 return Err(outcome.into());
             }
@@ -474,13 +473,13 @@ impl First<'_> {
             Ok(undone) => undone,
             Err(error @ ReleaseError::UnknownOutcome { .. }) => return Some(error),
             Err(error) => {
-                cluster.note(format!("The rollback was refused: {}", chain(&error)));
+                cluster.note(format!("The rollback was refused: {}", cluster.explain(&error)));
                 return None;
             }
         };
         err!("{}", undone.lines(&cluster.prefix));
         for note in undone.notes() {
-            cluster.note(note);
+            cluster.relay(note);
         }
         if let Some(recorded) = undone.release.filter(|_| self.request.watch.wait)
             && let Err(error) = wait::until_healthy(cluster, &recorded.id).await

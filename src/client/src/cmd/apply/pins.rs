@@ -37,7 +37,7 @@ impl<'a> Pins<'a> {
             let (digest, warning) = decide(query, resolution)?;
             digests.extend(digest.map(|digest| (key, digest)));
             if let Some(warning) = warning {
-                cluster.note(format!("Warning: {warning}").replace(char::is_control, " "));
+                cluster.relay(format!("Warning: {warning}").replace(char::is_control, " "));
             }
         }
         Ok(Self { namespace: lookup.namespace, digests })

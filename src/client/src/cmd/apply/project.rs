@@ -202,7 +202,7 @@ impl Project {
                 && has_docker().await
             {
                 let note = format!("Note: {} is built, because the cluster cannot get it: {why}", query.image);
-                cluster.note(note.replace(char::is_control, " "));
+                cluster.relay(note.replace(char::is_control, " "));
                 let users = undecided.iter().filter(|(_, it)| tag(containers::first(it)).as_ref() == Some(&full));
                 self.choices.builds.extend(users.map(|&(service, _)| service.clone()));
             }

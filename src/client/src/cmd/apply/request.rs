@@ -221,7 +221,7 @@ pub fn json_of(response: &mut Response) -> Option<&mut Value> {
 pub fn read(response: Response, cluster: &Cluster, manifests: &Manifests) -> Result<Applied, ApplyError> {
     let applied = response.map_err(|error| report_failure(error, cluster, &manifests.origins))?.body;
     for note in applied.notes() {
-        cluster.note(note);
+        cluster.relay(note);
     }
     Ok(applied)
 }
@@ -243,16 +243,16 @@ fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> Ap
         // The server appends the objects to prune to those of the request.
         let Some(file) = origin(field) else {
             to_prune += 1;
-            cluster.note(format!("--prune: {message}"));
+            cluster.relay(format!("--prune: {message}"));
             continue;
         };
         let details = legacy::releases::rejection(cause);
         if let Some(first) = details.duplicate_of.as_deref().and_then(origin) {
             cluster.note(format!("{file}: {}: already defined in {first}", details.name));
         } else if details.is_field_conflict {
-            cluster.note(format!("{file}: {message} (--force-conflicts takes over such fields)"));
+            cluster.relay(format!("{file}: {message} (--force-conflicts takes over such fields)"));
         } else {
-            cluster.note(format!("{file}: {message}"));
+            cluster.relay(format!("{file}: {message}"));
         }
     }
     if rejected > 0 { ApplyError::Rejected { rejected, total: origins.len() + to_prune } } else { error.into() }

@@ -17,6 +17,7 @@ use serde_json::json;
 
 use crate::cmd::claim_backups as volumes;
 use crate::cmd::output::{Output, bytes, table};
+use crate::cmd::remedy::Remedy;
 
 const IMAGES_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -29,13 +30,22 @@ pub enum Error {
     Volumes(#[from] barque_operations::volume::VolumeError),
     #[error("the backup was written, but not uploaded: {0}")]
     Upload(String),
-    #[error("the backup was uploaded, but not all shipped images ({0} left); see `barque cluster status`")]
+    #[error(
+        "the backup was uploaded, but not all shipped images ({0} left); see `{remedy}`",
+        remedy = Remedy::new("barque cluster status", &[])
+    )]
     Images(usize),
     #[error("the new key cannot be printed, so the recovery key was not changed")]
     Unprinted,
-    #[error("the printed key may not be in effect: `barque cluster recovery-key` prints the one that is")]
+    #[error(
+        "the printed key may not be in effect: `{remedy}` prints the one that is",
+        remedy = Remedy::new("barque cluster recovery-key", &[])
+    )]
     Unrotated(#[source] CallError),
-    #[error("the key is rotated, but keep the former one until `barque cluster backup now` succeeds: {0}")]
+    #[error(
+        "the key is rotated, but keep the former one until `{remedy}` succeeds: {0}",
+        remedy = Remedy::new("barque cluster backup now", &[])
+    )]
     NoBackupYet(String),
     #[error("cannot list {location}: {why}")]
     Bucket { location: String, why: String },

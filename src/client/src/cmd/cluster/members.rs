@@ -29,7 +29,7 @@ use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
 use super::{checklist, old_masters, operations, rotate};
 use crate::cmd::cluster::network;
 use crate::cmd::output::{Output, bytes, table};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::{Remedy, relayed};
 
 /// Workloads of one fate that are shown by name.
 const MAX_SHOWN: usize = 50;
@@ -206,7 +206,7 @@ async fn show_status(remote: &Remote, output: Output, check: bool, applications:
     text.extend(storage.map(storage_text));
     text.extend(network.map(|network| network::text(&network, wireguard)));
     text.extend(health.as_ref().map(summary_text));
-    output.print(&json, addressed(text.trim_end()));
+    output.print(&json, text.trim_end());
     match (check, cluster.problems.is_empty(), health) {
         (true, false, _) => Err("the cluster needs attention".into()),
         (true, true, None) => Err("the cluster could not be checked completely".into()),
@@ -245,15 +245,18 @@ fn summary_text(health: &Health) -> String {
         let _ = writeln!(text, "{title}: {}.", health.summary.get(&area).map_or(otherwise, String::as_str));
     }
     text.extend(health.summary.get(&Area::Storage).map(|line| format!("{line}.\n")));
+    text = relayed(text);
     let _ = match health.operations.len() {
         0 => writeln!(text, "Operations: none is unfinished."),
-        count => writeln!(text, "Operations: {count} unfinished; see `barque cluster operations`."),
+        count => {
+            writeln!(text, "Operations: {count} unfinished; see `{}`.", Remedy::new("barque cluster operations", &[]))
+        }
     };
     if !health.applications.is_empty() {
         text.push_str("\nApplications that fail for reasons of their own:\n");
     }
     for finding in worst_first(&health.applications) {
-        let _ = write!(text, "- {}\n{}", finding.problem, details(finding));
+        let _ = write!(text, "{}\n{}", relayed(format!("- {}", finding.problem)), details(finding));
     }
     text
 }
@@ -266,13 +269,14 @@ fn worst_first(findings: &[Finding]) -> Vec<&Finding> {
 
 /// The lines below a problem. A master of 0.3.0 sends no severity and no start.
 fn details(Finding { code, remedy, impact, severity, since, advisory, .. }: &Finding) -> String {
-    let mut text = format!("  fix: {remedy}\n");
-    text.extend((!impact.is_empty()).then(|| format!("  affects: {impact}\n")));
+    let mut text = relayed(format!("  fix: {remedy}\n"));
+    text.extend((!impact.is_empty()).then(|| relayed(format!("  affects: {impact}\n"))));
     text.extend(since.as_ref().map(|since| format!("  {severity}, since {since}\n")));
     if *advisory {
         let is_always =
             *severity == Severity::Info || ["MasterCpuShort", "VolumeCopyUndecided"].contains(&code.as_str());
-        let until = if is_always { "" } else { " until you opt in; see `barque cluster config defaults`" };
+        let defaults = Remedy::new("barque cluster config defaults", &[]);
+        let until = if is_always { String::new() } else { format!(" until you opt in; see `{defaults}`") };
         let _ = writeln!(text, "  advisory: --check ignores it{until}");
     }
     text
@@ -298,7 +302,7 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
         survival.report.warnings.extend(single);
         *warnings = json!(survival.report.warnings);
     }
-    output.print(&json, addressed(format!("{above}{}{below}", survival_text(&survival.report)).trim_end()));
+    output.print(&json, relayed(format!("{above}{}{below}", survival_text(&survival.report)).trim_end()));
     remote.learn().await;
     failures.map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }
@@ -416,7 +420,7 @@ fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {
     lines.sort_by_key(|(_, finding)| Reverse(finding.map_or(Severity::Warning, |it| it.severity)));
     lines.extend(worst_first(findings).into_iter().filter(|it| it.advisory).map(|it| (&it.problem, Some(it))));
     for (problem, finding) in lines {
-        let _ = writeln!(out, "! {problem}");
+        let _ = writeln!(out, "{}", relayed(format!("! {problem}")));
         out.extend(finding.map(details));
     }
     out

@@ -6,14 +6,14 @@ use barque_admin::remote::Remote;
 use barque_admin::routes::{CancelOperation, ListOperations};
 
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::relayed;
 
 fn described(operation: &Operation) -> String {
     let Operation { kind, user, updated, resume, cancel, .. } = operation;
     let mut text = format!("{kind}: {operation}");
     for (label, value) in [("by", user), ("updated", updated), ("resume", resume), ("cancel", cancel)] {
         if let Some(value) = value {
-            text.push_str(&format!("\n  {:<9}{}", format!("{label}:"), addressed(value)));
+            text.push_str(&format!("\n  {:<9}{}", format!("{label}:"), relayed(value)));
         }
     }
     text.replace(|it: char| it.is_control() && it != '\n', " ")
@@ -28,6 +28,6 @@ pub async fn list(remote: &Remote, output: Output) -> Result<(), CallError> {
 
 pub async fn cancel(remote: &Remote, output: Output, kind: String) -> Result<(), CallError> {
     let reply = remote.call(CancelOperation { kind }).await?;
-    output.print(&reply.json, addressed(reply.body.message));
+    output.print(&reply.json, relayed(reply.body.message));
     Ok(())
 }

@@ -11,7 +11,7 @@ use barque_revocation::Credential;
 use clap::Subcommand;
 
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::relayed;
 
 /// Commands about revocation.
 #[derive(Debug, Subcommand)]
@@ -93,7 +93,7 @@ pub async fn run(args: RemoteArgs, action: RevocationAction, output: Output) -> 
             remote.call(ReadmitNode { body: Readmit { node, certificate } }).await?
         }
     };
-    output.print(&outcome.json, addressed(&outcome.body.message));
+    output.print(&outcome.json, relayed(&outcome.body.message));
     remote.learn().await;
     Ok(())
 }

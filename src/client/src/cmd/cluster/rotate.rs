@@ -18,6 +18,7 @@ use serde::Deserialize as _;
 use tokio::time::{Instant, sleep};
 
 use crate::cmd::output::Output;
+use crate::cmd::remedy::Remedy;
 
 /// A step that takes longer needs somebody.
 const STEP_TIMEOUT: Duration = Duration::from_mins(30);
@@ -42,7 +43,7 @@ async fn follow<R: Route<Response = Rotation>>(
         match outcome {
             Ok(reply) => {
                 if reply.body.progress != last {
-                    output.note(&reply.body.progress);
+                    output.relay(&reply.body.progress);
                     (last, since) = (reply.body.progress.clone(), Instant::now());
                 }
                 if reply.body.done {
@@ -54,9 +55,8 @@ async fn follow<R: Route<Response = Rotation>>(
             Err(error) => return Err(error.into()),
         }
         if since.elapsed() > STEP_TIMEOUT {
-            return Err(
-                format!("{last}: timed out; check `barque cluster status`, then run this again to resume").into()
-            );
+            let status = Remedy::new("barque cluster status", &[]);
+            return Err(format!("{last}: timed out; check `{status}`, then run this again to resume").into());
         }
         pace.pause().await;
         outcome = remote.call(step(false)).await;
@@ -68,7 +68,7 @@ fn finish(output: Output, reply: &Reply<Rotation>) {
         outln!("{:#}", reply.json);
     }
     for left in reply.body.left.iter().flatten() {
-        output.note(format!("next step: {left}"));
+        output.relay(format!("next step: {left}"));
     }
 }
 

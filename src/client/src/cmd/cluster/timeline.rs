@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::ttl;
 use crate::cmd::output::{Output, table};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::relayed;
 
 const KINDS: [&str; 7] = ["problem", "application", "outage", "leader", "operation", "release", "failover"];
 const DEFAULT_PERIOD: Duration = Duration::from_hours(24);
@@ -82,7 +82,7 @@ pub async fn run(args: TimelineArgs, remote: RemoteArgs, output: Output) -> Resu
     let mut rows = vec![["TIME", "SEVERITY", "KIND", "LASTED", "WHAT"].map(str::to_owned).to_vec()];
     rows.extend(body.entries.iter().filter(|entry| is_wanted(entry)).map(row));
     let text = if rows.len() > 1 { table(&rows) } else { "No entries match.".to_owned() };
-    output.print(&json, addressed(text.trim_end()));
+    output.print(&json, relayed(text.trim_end()));
     for warning in &body.warnings {
         errln!("warning: {}", warning.replace(char::is_control, " "));
     }

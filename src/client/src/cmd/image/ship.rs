@@ -131,7 +131,7 @@ struct Shipment<'a> {
 impl Shipment<'_> {
     fn note(&self, text: &str) {
         self.progress.clear();
-        self.cluster.note(text.replace(char::is_control, " "));
+        self.cluster.relay(text.replace(char::is_control, " "));
     }
 
     fn warn(&mut self, warnings: &[String]) {

@@ -1,11 +1,12 @@
 //! One cluster of a command, and how the command names it.
 
+use std::error::Error;
 use std::fmt::Display;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_process::errln;
 
-use crate::cmd::remedy::{addressed, with_options};
+use crate::cmd::remedy::{Remedy, for_cluster, relayed, relayed_error};
 
 pub struct Cluster {
     pub remote: Remote,
@@ -56,35 +57,34 @@ impl Cluster {
         self.args.context.as_deref().unwrap_or_default()
     }
 
-    /// Prints progress on standard error. The commands in it are for this cluster.
+    /// Prints progress on standard error.
     pub fn note(&self, text: impl Display) {
-        let text = match self.position {
-            Some(_) => with_options(&text.to_string(), self.command(&[]).trim_start_matches("barque")),
-            None => addressed(text),
-        };
         errln!("{}{text}", self.prefix);
     }
 
-    /// A `barque` command for this cluster that can be pasted into a shell.
-    pub fn command(&self, arguments: &[&str]) -> String {
-        let RemoteArgs { kubeconfig, context, server } = &self.args;
-        let kubeconfig = kubeconfig.as_ref().map(|path| path.display().to_string());
-        let mut words = [&["barque"], arguments].concat();
-        for (flag, value) in [("--kubeconfig", &kubeconfig), ("--context", context), ("--server", server)] {
-            if let Some(value) = value {
-                words.extend([flag, value.as_str()]);
-            }
-        }
-        // Only a NUL cannot be quoted, and no argument holds one.
-        shlex::try_join(words).unwrap_or_default()
+    /// A note with a master's text. The commands in it are for this cluster.
+    pub fn relay(&self, text: impl Display) {
+        self.note(for_cluster(&self.args, || relayed(text)));
+    }
+
+    /// An error with its causes. The commands in it are for this cluster.
+    pub fn explain(&self, error: &dyn Error) -> String {
+        for_cluster(&self.args, || relayed_error(error))
+    }
+
+    /// A command for this cluster that can be pasted into a shell.
+    pub fn command(&self, remedy: &Remedy) -> String {
+        for_cluster(&self.args, || remedy.to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use barque_admin::routes::releases::RevisionId;
     use serde_json::json;
 
     use super::*;
+    use crate::cmd::release::error::ReleaseError;
 
     fn open(context: &str, server: Option<&str>) -> Result<Vec<Cluster>, ContextsError> {
         barque_pki::tls::install_provider();
@@ -124,7 +124,17 @@ mod tests {
 
     #[tokio::test]
     async fn suggested_commands_are_quoted() {
-        let command = open("c d", None).unwrap()[0].command(&["history", "shop"]);
+        let command = open("c d", None).unwrap()[0].command(&Remedy::new("barque history {}", &["shop"]));
         assert!(command.starts_with("barque history shop --kubeconfig ") && command.ends_with(" --context 'c d'"));
+    }
+
+    #[tokio::test]
+    async fn the_remedy_of_an_error_names_its_own_cluster() {
+        let error = ReleaseError::GaveUp { id: RevisionId::default() };
+        let clusters = open("b,a", None).unwrap();
+        for (cluster, end) in clusters.iter().zip([" --context b`", " --context a`"]) {
+            let text = cluster.explain(&error);
+            assert!(text.ends_with(end), "{text}");
+        }
     }
 }

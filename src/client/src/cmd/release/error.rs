@@ -4,6 +4,8 @@ use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 use barque_admin::routes::releases::RevisionId;
 
+use crate::cmd::remedy::Remedy;
+
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseError {
     #[error(transparent)]
@@ -18,7 +20,10 @@ pub enum ReleaseError {
     NoProject,
     #[error("this cluster records no releases; upgrade all of its masters")]
     Unsupported,
-    #[error("namespace {namespace} has no release {name} that you may read; pass -n, or see `barque history`")]
+    #[error(
+        "namespace {namespace} has no release {name} that you may read; pass -n, or see `{remedy}`",
+        remedy = Remedy::new("barque history", &[])
+    )]
     NoRelease { namespace: String, name: String },
     #[error("this master is too old for this command; upgrade all masters")]
     TooOld,
@@ -26,10 +31,11 @@ pub enum ReleaseError {
     NoWorkload { name: String, known: String },
     #[error("{0} logs could not be read")]
     Unread(usize),
-    #[error("no response: either all objects were removed or none; see `barque history {} -n {}`", .id.name, .id.namespace)]
+    #[error("no response: either all objects were removed or none; see `{}`", history(.id))]
     UnknownRemoval { id: RevisionId },
     #[error(
-        "revision 1 is the first: `--to 0` restores what it took over, and `barque remove` deletes the application"
+        "revision 1 is the first: `--to 0` restores what it took over, and `{}` deletes the application",
+        Remedy::new("barque remove", &[])
     )]
     OnlyRevision,
     #[error("no revision in the history changed anything")]
@@ -37,11 +43,11 @@ pub enum ReleaseError {
     #[error("the newest revision is {newest}; --to must be lower")]
     NotEarlier { newest: u64 },
     #[error(
-        "revision {} already undid revision {undone}; choose one from `barque history {} -n {}` and pass --to",
-        .id.revision, .id.name, .id.namespace
+        "revision {} already undid revision {undone}; choose one from `{}` and pass --to",
+        .id.revision, history(.id)
     )]
     AlreadyUndone { id: RevisionId, undone: u64 },
-    #[error("no response: either all objects were restored or none; see `barque history {} -n {}`", .id.name, .id.namespace)]
+    #[error("no response: either all objects were restored or none; see `{}`", history(.id))]
     UnknownOutcome { id: RevisionId },
     #[error(
         "nothing was changed: {workload} would stop before its replacement starts, and {problem}. \
@@ -55,13 +61,17 @@ pub enum ReleaseError {
     #[error("revision {revision} was rolled back ({message}), but the rollback is not healthy")]
     UnhealthyRollback { revision: u64, message: String, source: Box<ReleaseError> },
     #[error(
-        "revision {} was superseded by another before it was healthy; see `barque history {} -n {}`",
-        .id.revision, .id.name, .id.namespace
+        "revision {} was superseded by another before it was healthy; see `{}`",
+        .id.revision, history(.id)
     )]
     Superseded { id: RevisionId },
     #[error(
-        "timed out waiting for revision {}; the leader is still monitoring it: see `barque history {} -n {}`",
-        .id.revision, .id.name, .id.namespace
+        "timed out waiting for revision {}; the leader is still monitoring it: see `{}`",
+        .id.revision, history(.id)
     )]
     GaveUp { id: RevisionId },
+}
+
+fn history(id: &RevisionId) -> Remedy {
+    Remedy::new("barque history {} -n {}", &[&id.name, &id.namespace])
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::objects::{Release, Scope, list, text};
 use super::streams::{Exited, StreamArgs};
 use super::terminal::interruption;
+use crate::cmd::remedy::Remedy;
 
 /// Arguments of `barque exec`.
 #[derive(Debug, Args)]
@@ -39,7 +40,8 @@ pub async fn run(args: ExecArgs) -> Result<(), Box<dyn Error>> {
         |pod: &&Value| list(pod, "/status/conditions").iter().any(|it| it["type"] == "Ready" && it["status"] == "True");
     let pod = pods.iter().find(is_ready).or(pods.first());
     let (name, namespace) = (&release.head.id.name, &release.head.id.namespace);
-    let pod = pod.ok_or_else(|| format!("{workload} has no running Pod; see `barque ps {name} -n {namespace}`"))?;
+    let remedy = Remedy::new("barque ps {} -n {}", &[name, namespace]);
+    let pod = pod.ok_or_else(|| format!("{workload} has no running Pod; see `{remedy}`"))?;
     if pods.len() > 1 {
         errln!("Running in the Pod {}.", text(pod, "/metadata/name"));
     }

@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::objects::{list, text, title};
 use super::streams::Streams;
+use crate::cmd::remedy::Remedy;
 
 /// Kinds of volumes that no other Pod writes to.
 const PRIVATE_VOLUMES: [&str; 7] =
@@ -54,14 +55,22 @@ pub enum Refusal {
     NoContainer(String),
     #[error("--entrypoint has a quote that is not closed, or is empty and no command follows")]
     Entrypoint,
-    #[error("the volumes of {0} have one writer; use `barque exec`, or pass --no-volumes")]
+    #[error(
+        "the volumes of {0} have one writer; use `{remedy}`, or pass --no-volumes",
+        remedy = Remedy::new("barque exec", &[])
+    )]
     OneWriter(String),
     #[error(
-        "{workload} must not run twice, and has the Pod {twin}. Use `barque exec`, pass --no-volumes if its data is \
-         not needed, or stop it first: kubectl -n {namespace} scale {workload} --replicas 0, and later --replicas 1"
+        "{workload} must not run twice, and has the Pod {twin}. Use `{exec}`, pass --no-volumes if its data is \
+         not needed, or stop it first: {stop}, and later --replicas 1",
+        exec = Remedy::new("barque exec", &[]),
+        stop = Remedy::inline("kubectl -n {} scale {} --replicas 0", &[.namespace, .workload])
     )]
     Twin { workload: String, namespace: String, twin: String },
-    #[error("an earlier run has not ended; wait, or end it: kubectl -n {namespace} delete pod {twin}")]
+    #[error(
+        "an earlier run has not ended; wait, or end it: {}",
+        Remedy::inline("kubectl -n {} delete pod {}", &[.namespace, .twin])
+    )]
     EarlierRun { namespace: String, twin: String },
 }
 

@@ -8,7 +8,7 @@ use super::error::ReleaseError;
 use super::hooks::run::report;
 use super::hooks::stored::{Choice, Stored};
 use super::objects::{Release, ReleaseArgs};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::{Remedy, relayed};
 
 /// Arguments of `barque remove`.
 #[derive(Debug, Args)]
@@ -43,15 +43,15 @@ pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
     };
     out!("{}", applied.lines(""));
     for note in applied.notes() {
-        errln!("{}", addressed(note));
+        errln!("{}", relayed(note));
     }
     let recorded = applied.release.filter(|_| !args.dry_run);
     if applied.pruned.is_empty() {
         errln!("Nothing is left to remove.");
     } else if let Some(recorded) = &recorded {
         let RevisionId { namespace, name, revision } = &recorded.id;
-        let remedy = addressed(format!("`barque rollback {name} -n {namespace}` brings it back."));
-        errln!("Release {namespace}/{name}: revision {revision} removes it. {remedy}");
+        let remedy = Remedy::new("barque rollback {} -n {}", &[name, namespace]);
+        errln!("Release {namespace}/{name}: revision {revision} removes it. `{remedy}` brings it back.");
     }
     if let Some(recorded) = recorded {
         report(&release.remote, &recorded.id, &ran).await?;

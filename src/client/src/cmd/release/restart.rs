@@ -15,6 +15,7 @@ use super::api::{seconds, update};
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, text, title};
 use super::poll::Poll;
+use crate::cmd::remedy::Remedy;
 
 /// Not kubectl's annotation, which exported manifests have, so that their next apply would conflict.
 const RESTARTED_AT: &str = "barque.dev/restarted-at";
@@ -49,7 +50,10 @@ pub enum RestartError {
     Nothing,
     #[error("{workload} failed after its restart: {message}")]
     Failed { workload: String, message: String },
-    #[error("timed out; the restart goes on: see `barque ps {name} -n {namespace}`")]
+    #[error(
+        "timed out; the restart goes on: see `{remedy}`",
+        remedy = Remedy::new("barque ps {} -n {}", &[.name, .namespace])
+    )]
     TimedOut { namespace: String, name: String },
 }
 

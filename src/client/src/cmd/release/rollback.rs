@@ -75,7 +75,7 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     probes.release(&cluster, result.is_ok()).await;
     let (ran, applied) = result?;
     for note in applied.notes() {
-        cluster.note(note);
+        cluster.relay(note);
     }
     out!("{}", applied.lines(""));
     let Some(recorded) = applied.release.filter(|_| !args.dry_run) else { return Ok(()) };

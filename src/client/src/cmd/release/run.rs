@@ -21,6 +21,7 @@ use super::one_off::{self, Overrides};
 use super::poll::Poll;
 use super::streams::{Exited, StreamArgs, StreamError, Streams};
 use super::terminal::interruption;
+use crate::cmd::remedy::Remedy;
 
 /// A wait that deserves an explanation.
 const SLOW: Duration = Duration::from_secs(3);
@@ -63,7 +64,10 @@ enum RunError {
     Failed(String),
     #[error("timed out: {0}")]
     TimedOut(String),
-    #[error("the Pod is left to finish; see `kubectl -n {namespace} logs -f {pod}`")]
+    #[error(
+        "the Pod is left to finish; see `{remedy}`",
+        remedy = Remedy::new("kubectl -n {} logs -f {}", &[.namespace, .pod])
+    )]
     Detached { namespace: String, pod: String, source: Box<RunError> },
 }
 

@@ -29,11 +29,11 @@ pub async fn until_healthy(cluster: &Cluster, id: &RevisionId) -> Result<Revisio
         return verdict(cluster, decided, &details);
     }
     let (revision, message) = (id.revision, decided.message);
-    cluster.note(format!("Rolling back revision {revision}: {message}"));
+    cluster.relay(format!("Rolling back revision {revision}: {message}"));
     let undo = until_decided(cluster, &RevisionId { revision: revision + 1, ..id.clone() }).await;
     let kept: BTreeSet<&String> = decided.kept.iter().chain(undo.iter().flat_map(|(undo, _)| &undo.kept)).collect();
     for object in kept {
-        cluster.note(format!("Kept {object}"));
+        cluster.relay(format!("Kept {object}"));
     }
     Err(match undo.and_then(|(undo, details)| verdict(cluster, undo, &details)) {
         Ok(_) => ReleaseError::RolledBack { revision, message },
@@ -46,7 +46,7 @@ fn verdict(cluster: &Cluster, decided: Revision, details: &RevisionDetails) -> R
     match decided.phase {
         Phase::Healthy => {
             for warning in &details.warnings {
-                cluster.note(format!("Warning: {warning}"));
+                cluster.relay(format!("Warning: {warning}"));
             }
             cluster.note(format!("Revision {revision} is healthy."));
             Ok(decided)
@@ -86,7 +86,7 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
                 vec![format!("Warning: {}; retrying", chain(&error))]
             }
         };
-        poll.show(lines, |line| cluster.note(line));
+        poll.show(lines, |line| cluster.relay(line));
     }
     Err(ReleaseError::GaveUp { id: id.clone() })
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::{backups, object_name, restore};
 use crate::cmd::claim_backups;
 use crate::cmd::output::{Output, table};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::Remedy;
 
 #[derive(Debug, Args)]
 pub struct AbandonArgs {
@@ -67,13 +67,13 @@ impl Loss {
         let choice = self.listed.choice().filter(|_| self.backup.is_none() && !self.is_empty())?;
         let (name, namespace) = (self.claim.name(), self.claim.namespace());
         let [newest, earlier] = [&choice.newest.id, &choice.earlier.id]
-            .map(|id| format!("`barque volume restore {name} -n {namespace} --backup {id} --yes`"));
+            .map(|id| Remedy::new("barque volume restore {} -n {} --backup {} --yes", &[name, namespace, id]));
         let newest = if newest == earlier {
-            format!("`kubectl delete pvc {name} -n {namespace}`, to go on without any data")
+            format!("`{}`, to go on without any data", Remedy::new("kubectl delete pvc {} -n {}", &[name, namespace]))
         } else {
-            newest
+            format!("`{newest}`")
         };
-        Some(format!("{namespace}/{name}: {choice}. Its Pods wait for one of these:\n  {newest}\n  {earlier}\n"))
+        Some(format!("{namespace}/{name}: {choice}. Its Pods wait for one of these:\n  {newest}\n  `{earlier}`\n"))
     }
 
     /// It has no current backup in today's bucket, but a former bucket has some.
@@ -222,7 +222,7 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
     }
     let open: String = losses.iter().filter(|_| args.restore).filter_map(Loss::choices).collect();
     if !open.is_empty() {
-        output.note(addressed(open));
+        output.note(open);
         let why =
             format!("the volumes on node {node} are abandoned, but these claims wait for your choice of a backup");
         return Err(VolumeError::Step(why));
@@ -231,9 +231,10 @@ pub async fn run(remote: &Remote, args: &AbandonArgs, output: Output) -> Result<
         format!("Abandoned the claims on node {node}. StatefulSets recreate theirs; create others yourself.");
     if args.restore && losses.iter().any(Loss::is_restorable) {
         text = format!(
-            "Abandoned the volumes on node {node}. Their backups are restored before the next Pods start; see `barque volume backups -A`."
+            "Abandoned the volumes on node {node}. Their backups are restored before the next Pods start; see `{}`.",
+            Remedy::new("barque volume backups -A", &[])
         );
     }
-    output.print(&result, addressed(text));
+    output.print(&result, text);
     Ok(())
 }

@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::object_name;
 use crate::cmd::claim_backups::{fetch, lines, take_all};
 use crate::cmd::output::{Output, bytes, table};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::{Remedy, relayed};
 
 /// A claim.
 #[derive(Debug, Args)]
@@ -141,10 +141,7 @@ fn verified(item: &ClaimBackups, backup: Option<&VolumeBackup>, now: i64) -> Str
 
 pub async fn list(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<(), VolumeError> {
     let list = args.list(remote).await?;
-    output.print(
-        &json!(list),
-        addressed(text(&list, args.claim.is_some(), World::system().now().as_second()).trim_end()),
-    );
+    output.print(&json!(list), text(&list, args.claim.is_some(), World::system().now().as_second()).trim_end());
     Ok(())
 }
 
@@ -190,8 +187,12 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
                     .collect(),
             );
         }
-        notes.extend(item.problem.as_ref().map(|problem| format!("{}/{}: {problem}", item.namespace, item.claim)));
-        notes.extend(item.lineage.as_ref().and_then(|it| it.remedy.as_ref()).map(|remedy| format!("  Fix: {remedy}")));
+        notes.extend(
+            item.problem.as_ref().map(|problem| relayed(format!("{}/{}: {problem}", item.namespace, item.claim))),
+        );
+        notes.extend(
+            item.lineage.as_ref().and_then(|it| it.remedy.as_ref()).map(|remedy| relayed(format!("  Fix: {remedy}"))),
+        );
         let is_asked = item.restore.as_ref().is_some_and(|restore| restore.cause() == Some(Cause::Undecided));
         notes.extend(question(item).filter(|_| !is_asked).map(|it| format!("{it}. A restore has to name one.")));
         notes.extend(passed_over(item).filter(|_| !is_single));
@@ -207,10 +208,10 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
         };
         notes.extend(list.items.iter().filter_map(folder).map(|it| format!("Folder of the current backup: {it}")));
     }
-    notes
-        .extend((!list.enabled).then(|| {
-            "Backups of volumes are off: `barque cluster config set backup.volumes.enabled=true`.".to_owned()
-        }));
+    notes.extend((!list.enabled).then(|| {
+        let enable = Remedy::new("barque cluster config set backup.volumes.enabled=true", &[]);
+        format!("Backups of volumes are off: `{enable}`.")
+    }));
     format!("{}\n{}", if list.items.is_empty() { "No claims.\n".to_owned() } else { table(&rows) }, notes.join("\n"))
 }
 

@@ -17,7 +17,7 @@ use super::backups::ClaimArgs;
 use super::object_name;
 use crate::cmd::claim_backups;
 use crate::cmd::output::{Output, table};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::Remedy;
 
 /// For the claim's Pods to stop.
 const SWITCH_TIMEOUT: Duration = Duration::from_mins(10);
@@ -56,7 +56,7 @@ fn now() -> i64 {
 fn show(copy: &VolumeCopy, output: Output) {
     let claim =
         if copy.claim.is_empty() { String::new() } else { format!(" (claim {}/{})", copy.namespace, copy.claim) };
-    output.note(format!("Copy of volume {}{claim} on node {}: {}", copy.volume, copy.node, copy.describe(now())));
+    output.relay(format!("Copy of volume {}{claim} on node {}: {}", copy.volume, copy.node, copy.describe(now())));
 }
 
 pub async fn use_copy(remote: &Remote, args: &UseCopyArgs, output: Output) -> Result<(), VolumeError> {
@@ -102,7 +102,8 @@ pub async fn wait_for_switch(remote: &Remote, namespace: &str, claim: &str, outp
             return Ok(());
         }
         if !lineage.is_switching || pace.paused() > SWITCH_TIMEOUT {
-            return Err(VolumeError::Step("the copy is not in service; see `barque cluster status`".to_owned()));
+            let status = Remedy::new("barque cluster status", &[]);
+            return Err(VolumeError::Step(format!("the copy is not in service; see `{status}`")));
         }
     }
 }
@@ -144,7 +145,10 @@ pub fn text(copies: &[VolumeCopy]) -> String {
         let state = format!("{:?}", copy.state);
         rows.push(vec![copy.id.clone(), owner, copy.node.clone(), copy.size(), written, state, copy.note(now)]);
     }
-    let commands = "Delete one with `barque volume delete-copy COPY`, or go back to it with \
-                    `barque volume use-copy CLAIM COPY -n NAMESPACE`.";
-    format!("\n\nCopies that are out of service:\n{}\n{}", table(&rows), addressed(commands))
+    format!(
+        "\n\nCopies that are out of service:\n{}\nDelete one with `{}`, or go back to it with `{}`.",
+        table(&rows),
+        Remedy::new("barque volume delete-copy COPY", &[]),
+        Remedy::new("barque volume use-copy CLAIM COPY -n NAMESPACE", &[])
+    )
 }

@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cmd::output::{Output, bytes, table};
+use crate::cmd::remedy::Remedy;
 
 #[derive(Debug, Args)]
 pub struct ImagesArgs {
@@ -48,7 +49,10 @@ pub async fn run(remote: &Remote, args: &ImagesArgs, output: Output) -> Result<(
         Some(_) => {
             "the image records no claim of this cluster; see docs/applications/ceph.md#use-an-existing-image".into()
         }
-        None => format!("there is no image {wanted:?}; `barque volume images` lists them as POOL/IMAGE"),
+        None => format!(
+            "there is no image {wanted:?}; `{}` lists them as POOL/IMAGE",
+            Remedy::new("barque volume images", &[])
+        ),
     };
     Err(VolumeError::Step(why))
 }

@@ -17,7 +17,7 @@ use super::backups::{self, ClaimArgs};
 use super::{copies, object_name};
 use crate::cmd::claim_backups;
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::Remedy;
 
 /// For the leader to make a new claim's volume.
 const BINDING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -96,8 +96,8 @@ pub async fn run(remote: &Remote, args: &RestoreArgs, output: Output) -> Result<
     let result = json!({"namespace": namespace, "claim": target, "backup": backup, "restored": is_done});
     output.print(&result, format!("Claim {namespace}/{target} {state} the data of backup {}.", backup.id));
     if is_done && args.to.is_none() && copies::has_former(remote, &namespace, claim).await {
-        let undo = format!("`barque volume restore {claim} -n {namespace} --undo --yes`");
-        output.note(addressed(format!("Its former data is set aside. To go back to that, run {undo}")));
+        let undo = Remedy::new("barque volume restore {} -n {} --undo --yes", &[claim, &namespace]);
+        output.note(format!("Its former data is set aside. To go back to that, run `{undo}`"));
     }
     Ok(())
 }
@@ -139,7 +139,7 @@ async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Ou
             without_pod += pace.paused().saturating_sub(before);
         }
         if lineage.loading.is_none() || without_pod > POD_TIMEOUT {
-            found.problem.iter().for_each(|problem| output.note(format!("Warning: {problem}")));
+            found.problem.iter().for_each(|problem| output.relay(format!("Warning: {problem}")));
             return Ok(());
         }
     }
@@ -159,9 +159,8 @@ async fn create_claim(
     {
         return Err(VolumeError::Step(format!(
             "the backup is of an earlier namespace with this name; create the claim, and restore it in place. \
-             It must be node-local, and its Pod must have started. Then run \
-             `barque volume restore {name} -n {} --backup {} --yes`",
-            owner.namespace, backup.id
+             It must be node-local, and its Pod must have started. Then run `{}`",
+            Remedy::new("barque volume restore {} -n {} --backup {} --yes", &[name, &owner.namespace, &backup.id])
         )));
     }
     let original = api::get(remote, &claim_path(&owner.namespace, &owner.claim)).await?;

@@ -36,7 +36,7 @@ pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Resul
         .filter(|count| *count > 0)
         .map(|count| format!("a restore has left {count} of its backups behind, which go 30 days after you accept"));
     let found = problem.into_iter().chain(behind).reduce(|problem, behind| format!("{problem}; {behind}"));
-    output.note(format!("Claim {namespace}/{claim}: {}", found.as_deref().unwrap_or("it has no problem")));
+    output.relay(format!("Claim {namespace}/{claim}: {}", found.as_deref().unwrap_or("it has no problem")));
     if !args.yes {
         return Err(VolumeError::UnconfirmedAcceptance(effect));
     }
@@ -69,7 +69,7 @@ pub async fn verify(remote: &Remote, args: &ClaimsArgs, output: Output) -> Resul
                 lines.push(format!("verified the backups of claim {namespace}/{claim}"));
                 sound.push(state);
             }
-            Err(error) => output.note(format!("claim {namespace}/{claim} was not verified: {}", chain(&error))),
+            Err(error) => output.relay(format!("claim {namespace}/{claim} was not verified: {}", chain(&error))),
         }
     }
     output.print(&json!({"items": sound}), lines.join("\n"));

@@ -111,7 +111,7 @@ impl Cluster {
             Ok(count) => output.note(format!("Deleted {count} scratch objects of an earlier drill")),
             // They may be on a node that is down, which says nothing about the dumps.
             Err(error) => {
-                output.note(format!("Warning: scratch objects of an earlier drill remain: {}", chain(&error)));
+                output.relay(format!("Warning: scratch objects of an earlier drill remain: {}", chain(&error)));
             }
         }
         let mut trials = Vec::new();

@@ -13,6 +13,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::inventory::{Binding, Grant, Inventory};
+use crate::cmd::remedy::Remedy;
 
 pub const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 /// Where grants are recorded.
@@ -37,7 +38,10 @@ pub enum AccessError {
     FileExists(PathBuf),
     #[error("there is no namespace {0:?}")]
     NoNamespace(String),
-    #[error("there is no role {0:?}; `kubectl get clusterroles,roles` lists them, and a Role needs its --namespace")]
+    #[error(
+        "there is no role {0:?}; `{remedy}` lists them, and a Role needs its --namespace",
+        remedy = Remedy::new("kubectl get clusterroles,roles", &[])
+    )]
     NoRole(String),
     #[error("both a Role and a ClusterRole have this name; use --role role/{0} or --role clusterrole/{0}")]
     AmbiguousRole(String),
@@ -45,13 +49,25 @@ pub enum AccessError {
     AlreadyBound(String),
     #[error("the certificate was not issued: {0}")]
     NotIssued(String),
-    #[error("there is no such grant for {0:?}; see `barque cluster access list`")]
+    #[error(
+        "there is no such grant for {0:?}; see `{remedy}`",
+        remedy = Remedy::new("barque cluster access list", &[])
+    )]
     NoGrant(String),
-    #[error("there is no account {0:?}; see `barque cluster team account list`")]
+    #[error(
+        "there is no account {0:?}; see `{remedy}`",
+        remedy = Remedy::new("barque cluster team account list", &[])
+    )]
     NoAccount(String),
-    #[error("the account {0} exists; choose another name, or run `barque cluster team account revoke {0}`")]
+    #[error(
+        "the account {0} exists; choose another name, or run `{remedy}`",
+        remedy = Remedy::new("barque cluster team account revoke {}", &[.0])
+    )]
     AccountExists(String),
-    #[error("{0}; a team's administrator uses `barque cluster team account` instead")]
+    #[error(
+        "{0}; a team's administrator uses `{remedy}` instead",
+        remedy = Remedy::new("barque cluster team account", &[])
+    )]
     NoClusterRights(String),
     #[error(
         "not revoked, because no CA of your kubeconfig signed it: {0}; see docs/operate/access.md#untrusted-grants"

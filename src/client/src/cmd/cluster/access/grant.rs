@@ -24,7 +24,7 @@ use super::api::{self, AccessError, LABEL, RBAC, RECORDS};
 use super::input::{self, RoleName};
 use super::inventory::{Grant, ID_PREFIX};
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::Remedy;
 
 const CSRS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
@@ -124,7 +124,7 @@ pub async fn run(remote: &Remote, connection: &RemoteArgs, args: GrantArgs, outp
     };
     if let Err(error) = store.await {
         if api::delete(remote, &bindings, &id).await.is_err() || api::delete(remote, RECORDS, &id).await.is_err() {
-            let command = addressed(format!("barque cluster access revoke {name} --id {id}"));
+            let command = Remedy::new("barque cluster access revoke {} --id {}", &[&name, &id]);
             errln!("barque: warning: an unusable grant may remain: {command}");
         }
         return Err(error);

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{api, rollout};
 use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::{Remedy, relayed};
 
 const MASTER_FILE: &str = "/etc/barque/server.yaml";
 
@@ -25,6 +25,9 @@ struct OptIn {
     generation: u8,
     change: &'static str,
     command: String,
+    /// The same command, unless it is for each master.
+    #[serde(skip)]
+    remedy: Option<Remedy>,
     on_each_master: bool,
 }
 
@@ -36,7 +39,7 @@ pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> 
     let items = missing(defaults, &flags);
     let wholes: BTreeMap<_, _> =
         items.iter().map(|it| (it.generation.to_string(), as_a_whole(it.generation))).collect();
-    output.print(&json!({"defaults": defaults, "items": items, "asAWhole": wholes}), addressed(describe(&items)));
+    output.print(&json!({"defaults": defaults, "items": items, "asAWhole": wholes}), describe(&items));
     rollout::warn_of_masters(&overview.masters, overview.versions.last().map_or(0, |latest| latest.version));
     Ok(())
 }
@@ -61,14 +64,22 @@ fn missing(defaults: u8, flags: &Flags) -> Vec<OptIn> {
 
 fn opt_in(row: &Row) -> OptIn {
     let generation = row.feature.generation();
-    let command = match row.setting {
-        Some((option, value)) => format!("barque cluster config set {option}={value}"),
+    let remedy = row.setting.map(|(option, value)| Remedy::inline("barque cluster config set {}={}", &[option, value]));
+    let command = match &remedy {
+        Some(remedy) => remedy.plain(),
         None => format!(
             "sudo sed -i -e '$a defaults: {generation}' -e '/^defaults:/d' {MASTER_FILE} && \
              sudo barque server --check --config {MASTER_FILE} && sudo systemctl restart barque"
         ),
     };
-    OptIn { feature: row.feature, generation, change: row.change, command, on_each_master: row.setting.is_none() }
+    OptIn {
+        feature: row.feature,
+        generation,
+        change: row.change,
+        command,
+        remedy,
+        on_each_master: row.setting.is_none(),
+    }
 }
 
 fn as_a_whole(generation: u8) -> &'static [&'static str] {
@@ -83,16 +94,17 @@ fn describe(items: &[OptIn]) -> String {
     for generation in items.chunk_by(|a, b| a.generation == b.generation) {
         lines.push(format!("\nGeneration {}", generation[0].generation));
         for together in generation.chunk_by(|a, b| a.command == b.command) {
-            lines.extend(together.iter().map(|item| format!("  {}", item.change)));
+            lines.extend(together.iter().map(|item| relayed(format!("  {}", item.change))));
             if together[0].on_each_master {
                 lines.push("    # On one master at a time. This turns on everything above.".to_owned());
             }
-            lines.push(format!("    {}", together[0].command));
+            let OptIn { command, remedy, .. } = &together[0];
+            lines.push(format!("    {}", remedy.as_ref().map_or_else(|| command.clone(), Remedy::to_string)));
         }
         let changes = as_a_whole(generation[0].generation);
         if !changes.is_empty() {
             lines.push("  Once all of these options are set, to true or false:".to_owned());
-            lines.extend(changes.iter().map(|change| format!("  - {change}")));
+            lines.extend(changes.iter().map(|change| relayed(format!("  - {change}"))));
         }
     }
     lines.join("\n")

@@ -7,7 +7,7 @@ use barque_admin::remote::RemoteError;
 use barque_config::{ConfigError, Problem};
 use barque_process::files::FileError;
 
-use crate::cmd::remedy::quoted;
+use crate::cmd::remedy::Remedy;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -29,7 +29,10 @@ pub enum SettingsError {
     NeedsUpgrade(&'static str),
     #[error("there is no change to undo")]
     NothingToUndo,
-    #[error("there is no earlier version {0}: see `barque cluster config history`")]
+    #[error(
+        "there is no earlier version {0}: see `{remedy}`",
+        remedy = Remedy::new("barque cluster config history", &[])
+    )]
     NoVersion(u64),
     #[error("cannot run the editor")]
     Editor(#[source] std::io::Error),
@@ -40,17 +43,19 @@ pub enum SettingsError {
         source: Box<Self>,
     },
     #[error(
-        "the cluster has other values for {options}: to keep them, run \
-         `barque cluster config import {} --keep-cluster-values`; to take the file's, first run \
-         `barque cluster config set OPTION=VALUE`",
-        quoted(&file.to_string_lossy())
+        "the cluster has other values for {options}: to keep them, run `{}`; to take the file's, first run `{}`",
+        Remedy::new("barque cluster config import {} --keep-cluster-values", &[&file.to_string_lossy()]),
+        Remedy::new("barque cluster config set OPTION=VALUE", &[])
     )]
     ImportConflict { options: String, file: PathBuf },
     #[error("this file belongs to another cluster than the kubeconfig")]
     OtherCluster,
     #[error("an import must wait before it changes the file: leave out --no-wait")]
     ImportMustWait,
-    #[error("{name} keeps its previous settings: {error}; correct that, or run `barque cluster config undo`")]
+    #[error(
+        "{name} keeps its previous settings: {error}; correct that, or run `{remedy}`",
+        remedy = Remedy::new("barque cluster config undo", &[])
+    )]
     Failed { name: String, error: String },
     #[error(
         "the cluster's value of {0} has no effect while every master's own file or flags set it: run \
@@ -60,6 +65,9 @@ pub enum SettingsError {
     Shadowed(String),
     #[error("version {version} was replaced by {user}: {note}")]
     Replaced { version: u64, user: String, note: String },
-    #[error("timed out, {0}; the masters continue in the background; see `barque cluster status`")]
+    #[error(
+        "timed out, {0}; the masters continue in the background; see `{remedy}`",
+        remedy = Remedy::new("barque cluster status", &[])
+    )]
     Timeout(String),
 }

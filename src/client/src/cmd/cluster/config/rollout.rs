@@ -21,7 +21,7 @@ use super::api::{self, Version};
 use super::error::SettingsError;
 use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::{Remedy, relayed};
 
 /// For one poll. A virtual IP that is gone leaves a connection hanging.
 const POLL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -137,9 +137,9 @@ impl Rollout {
         } else if self.waits_for(accepted) {
             format!("version {} is in effect on {masters}", accepted.version)
         } else {
-            "the masters apply it one at a time; see `barque cluster status`".to_owned()
+            format!("the masters apply it one at a time; see `{}`", Remedy::new("barque cluster status", &[]))
         };
-        self.output.print(&json!(accepted), addressed(text));
+        self.output.print(&json!(accepted), text);
     }
 
     /// Waits until the masters that validated a version run with it, and confirms it if it needs that.
@@ -178,7 +178,7 @@ impl Rollout {
                 return Err(SettingsError::Timeout(news));
             }
             if news != state {
-                self.output.note(&news);
+                self.output.relay(&news);
                 state = news;
             }
             pace.pause().await;
@@ -188,7 +188,7 @@ impl Rollout {
 
 pub fn warn(accepted: &Accepted) {
     for warning in &accepted.warnings {
-        errln!("warning: {}", addressed(warning));
+        errln!("warning: {}", relayed(warning));
     }
 }
 

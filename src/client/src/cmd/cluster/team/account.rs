@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::cmd::cluster::access::api::{self, AccessError};
 use crate::cmd::cluster::access::{grant, input};
 use crate::cmd::output::{Output, table};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::Remedy;
 
 /// Keeps accounts apart from the ServiceAccounts and bindings of applications.
 const PREFIX: &str = "barque-account-";
@@ -138,7 +138,7 @@ async fn create(
     };
     let outcome = finish.await;
     if outcome.is_err() && delete(remote, namespace, &id).await.is_err() {
-        let command = addressed(format!("barque cluster team account revoke {name} -n {namespace}"));
+        let command = Remedy::new("barque cluster team account revoke {} -n {}", &[&name, namespace]);
         errln!("barque: warning: an account may remain: {command}");
     }
     let (expires, file, server) = (outcome?, file.display().to_string(), remote.responder());

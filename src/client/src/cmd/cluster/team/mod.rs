@@ -29,7 +29,7 @@ use super::access::grant::{self, GrantArgs};
 use super::access::input::{self, RoleName};
 use super::flagz;
 use crate::cmd::output::Output;
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::{Remedy, relayed};
 
 const FIELD_MANAGER: &str = "barque-team";
 /// A dry run works offline, so it asks each master once, and briefly.
@@ -99,10 +99,14 @@ pub enum TeamError {
          (see docs/operate/teams.md)"
     )]
     NoIsolation,
-    #[error("the Role {role} also has such a right; remove it with `kubectl edit role {role} -n {namespace}`")]
+    #[error(
+        "the Role {role} also has such a right; remove it with `{remedy}`",
+        remedy = Remedy::new("kubectl edit role {} -n {}", &[.role, .namespace])
+    )]
     StillGranted { namespace: String, role: String },
     #[error(
-        "the namespace is ready, but has no kubeconfig; run `barque cluster access grant {name} --role {role} -n {name}`"
+        "the namespace is ready, but has no kubeconfig; run `{}`",
+        Remedy::new("barque cluster access grant {} --role {} -n {}", &[.name, .role, .name])
     )]
     NoKubeconfig {
         name: String,
@@ -143,7 +147,7 @@ async fn apply(remote: &Remote, objects: Vec<Value>) -> Result<(), CallError> {
     for warning in
         remote.call(Apply { options: options.into(), body }).await?.body.items.iter().flat_map(|it| &it.warnings)
     {
-        barque_process::errln!("Warning: {}", addressed(warning));
+        barque_process::errln!("Warning: {}", relayed(warning));
     }
     Ok(())
 }
@@ -190,7 +194,6 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
 
 /// Decides [`Team::grants_ports`], and says why unless the cluster is known to be new.
 async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool, CallError> {
-    let command = |flags: &str| addressed(format!("`barque cluster team create {name} --existing {flags}`"));
     match cluster_settings(remote, if dry_run { DRY_RUN } else { Options::DEFAULT }).await {
         Ok(settings) if settings.has_generation(5) => Ok(true),
         Ok(_) => {
@@ -202,8 +205,8 @@ async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool
             }
             barque_process::errln!(
                 "Warning: this cluster lacks the defaults of 0.4.0, so only flags give a team load balancers and \
-                 node ports; for those of newer clusters, run {}",
-                command("--load-balancers 5 --node-ports 30")
+                 node ports; for those of newer clusters, run `{}`",
+                Remedy::new("barque cluster team create {} --existing --load-balancers 5 --node-ports 30", &[name])
             );
             Ok(false)
         }
@@ -211,8 +214,8 @@ async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool
         Err(error) if dry_run || matches!(error, CallError::Refused { code: 403, .. }) => {
             barque_process::errln!(
                 "Warning: cannot tell the cluster's defaults ({error}), so the team gets the load balancers and \
-                 node ports of a new cluster; to remove them, run {}",
-                command("--load-balancers 0")
+                 node ports of a new cluster; to remove them, run `{}`",
+                Remedy::new("barque cluster team create {} --existing --load-balancers 0", &[name])
             );
             Ok(true)
         }

@@ -17,7 +17,6 @@ use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 
 use crate::cmd::output::{Output, table};
-use crate::cmd::remedy::addressed;
 
 /// Options of `barque cluster upgrade`.
 #[derive(Debug, Args)]
@@ -71,7 +70,7 @@ pub async fn run(args: UpgradeArgs, connection: RemoteArgs, output: Output) -> R
     if !abort {
         let remote = Remote::open(&connection).map_err(UpgradeError::Remote)?;
         let report = preflight::run(&remote, Duration::from_secs(timeout.into())).await;
-        errln!("{}", addressed(report.text()));
+        errln!("{}", report.text());
         if binary.is_none() && !restart_only {
             if output == Output::Json {
                 outln!("{:#}", report.json());

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::changes::{CHANGES, Change, OLDEST, Scope, Subject, VOLUMES, Version};
 use crate::cmd::cluster::flagz::Flags;
+use crate::cmd::remedy::{Remedy, relayed};
 
 const TARGET: &str = env!("CARGO_PKG_VERSION");
 /// Objects that the text names for one change.
@@ -133,20 +134,22 @@ impl Report {
             lines.push(format!("No object is affected by the changes up to {TARGET}."));
         }
         for (change, affected) in self.found() {
-            lines.push(change.effect.to_owned());
+            lines.push(relayed(change.effect));
             for Affected { namespace, name, detail } in affected.iter().take(MAX_SHOWN) {
                 let place = if namespace.is_empty() { String::new() } else { format!(" in {namespace}") };
                 // Any team can write an annotation, and must not control an administrator's terminal.
-                lines.push(format!("  {name}{place}: {detail}").replace(char::is_control, "?"));
+                lines.push(relayed(format!("  {name}{place}: {detail}").replace(char::is_control, "?")));
             }
             if affected.len() > MAX_SHOWN {
                 let more = affected.len() - MAX_SHOWN;
-                lines.push(format!("  and {more} more, which `barque cluster upgrade --dry-run -o json` lists"));
+                let listing = Remedy::new("barque cluster upgrade --dry-run -o json", &[]);
+                lines.push(format!("  and {more} more, which `{listing}` lists"));
             }
-            lines.push(format!("  Remedy: {}\n", change.remedy));
+            lines.push(relayed(format!("  Remedy: {}\n", change.remedy)));
         }
-        lines.extend(self.unchecked.iter().map(|what| format!("warning: could not check {what}")));
-        lines.push(format!("For a version after {TARGET}, run `barque cluster upgrade --dry-run` with its binary."));
+        lines.extend(self.unchecked.iter().map(|what| relayed(format!("warning: could not check {what}"))));
+        let preflight = Remedy::new("barque cluster upgrade --dry-run", &[]);
+        lines.push(format!("For a version after {TARGET}, run `{preflight}` with its binary."));
         lines.join("\n")
     }
 }

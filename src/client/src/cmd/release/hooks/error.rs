@@ -3,6 +3,8 @@
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
+use crate::cmd::remedy::Remedy;
+
 #[derive(Debug, thiserror::Error)]
 pub enum HookError {
     #[error(transparent)]
@@ -10,7 +12,7 @@ pub enum HookError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("{task} {outcome}; see `{logs}`")]
-    Stopped { task: String, outcome: String, logs: String, has_failed: bool },
+    Stopped { task: String, outcome: String, logs: Remedy, has_failed: bool },
     #[error("{0} is still being deleted; repeat the command to wait for it")]
     Terminating(String),
     #[error("{hook} belongs to the release {release}; repeat the apply with --force-conflicts to take it over")]

@@ -20,6 +20,7 @@ use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
 use super::plan::{self, State, is_deleted, is_task, state};
 use super::{former, trial};
 use crate::cmd::release::poll::Poll;
+use crate::cmd::remedy::Remedy;
 
 /// How long a task must be idle to be replaced. A Pod's status lags behind its containers.
 const IDLE: Duration = Duration::from_secs(5);
@@ -362,7 +363,7 @@ impl<'a> Runner<'a> {
     }
 
     fn stopped(&self, task: &Value, outcome: &str, has_failed: bool) -> HookError {
-        let logs = format!("kubectl -n {} logs {}", namespace_of(task, self.client.namespace), name(task));
+        let logs = Remedy::new("kubectl -n {} logs {}", &[namespace_of(task, self.client.namespace), &name(task)]);
         HookError::Stopped { task: name(task), outcome: outcome.to_owned(), logs, has_failed }
     }
 }

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use super::client::Client;
 use super::error::HookError;
 use super::run::{Runner, report, stamped};
-use crate::cmd::remedy::addressed;
+use crate::cmd::remedy::Remedy;
 
 /// What hooks and `--wait` need to know of a revision.
 #[derive(Default, Deserialize)]
@@ -112,8 +112,8 @@ impl<'a> Stored<'a> {
             match read(remote, id).await {
                 Ok((hooks, false)) if choice.is_none() && is_due(&hooks) => errln!(
                     "Warning: the {operation} hooks are skipped, because another user applied hooks of this release. \
-                     `--hooks run` runs them with your rights, and {} shows them",
-                    addressed(format!("`kubectl get --raw '{}'`", route(id).encode().target))
+                     `--hooks run` runs them with your rights, and `{}` shows them",
+                    Remedy::new("kubectl get --raw {}", &[&route(id).encode().target])
                 ),
                 Err(CallError::Refused { code: 403 | 404, message, .. }) if choice.is_none() => {
                     errln!("Warning: any {operation} hooks are skipped: {message}. `--hooks run` needs to read them");

@@ -205,7 +205,7 @@ impl<'a> Update<'a> {
     }
 
     fn warn(&self, problem: &str) {
-        self.cluster.note(format!("Warning: {}: {}", self.name, problem.replace(char::is_control, " ")));
+        self.cluster.relay(format!("Warning: {}: {}", self.name, problem.replace(char::is_control, " ")));
     }
 
     async fn tie(&self, pod: &Value) -> Result<Tie, RemoteError> {
