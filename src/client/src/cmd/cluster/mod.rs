@@ -1,6 +1,6 @@
 //! `barque cluster`: inspects and operates a running cluster.
 
-mod access;
+pub mod access;
 mod backups;
 mod certs;
 mod checklist;

@@ -8,9 +8,9 @@
 //! - The record is a ConfigMap in `kube-system` that keeps the certificate for
 //!   revocation. The binding cannot keep it: a namespace's admin may edit that.
 
-pub(super) mod api;
+pub mod api;
 pub(super) mod grant;
-pub(super) mod input;
+pub mod input;
 mod inventory;
 
 use std::error::Error;
@@ -25,7 +25,8 @@ use serde_json::json;
 use crate::cmd::output::Output;
 use api::AccessError;
 use grant::GrantArgs;
-use inventory::{Entry, Grant};
+pub use inventory::ID_PREFIX;
+use inventory::{Entry, Grant, Inventory};
 
 /// What `barque cluster access` does.
 #[derive(Debug, Subcommand)]
@@ -65,6 +66,26 @@ async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -
     if !others.is_empty() {
         output.note(format!("These bindings name {name:?} and stay; change them with kubectl: {}", others.join(", ")));
     }
+    let report = |ids: &[&str]| {
+        let text = format!("revoked the access of {name}: {}", ids.join(", "));
+        output.print(&json!({"name": name, "revoked": ids}), text);
+    };
+    revoke_listed(remote, &inventory, name, id, report).await
+}
+
+/// Revokes one grant of a user, and prints no result.
+pub async fn revoke_grant(remote: &Remote, name: &str, id: &str) -> Result<(), AccessError> {
+    revoke_listed(remote, &api::inventory(remote).await?, name, Some(id), |_| {}).await
+}
+
+/// `report` gets the ids that were revoked, even if others are untrusted.
+async fn revoke_listed(
+    remote: &Remote,
+    inventory: &Inventory,
+    name: &str,
+    id: Option<&str>,
+    report: impl FnOnce(&[&str]),
+) -> Result<(), AccessError> {
     let named = inventory.grants.iter().filter(|grant| grant.user == name && id.is_none_or(|id| grant.id == id));
     let (grants, untrusted): (Vec<&Grant>, Vec<&Grant>) = named.partition(|grant| grant.is_trusted);
     if grants.is_empty() && untrusted.is_empty() {
@@ -82,9 +103,7 @@ async fn revoke(remote: &Remote, name: &str, id: Option<&str>, output: Output) -
         api::delete(remote, api::RECORDS, &grant.id).await?;
     }
     if !grants.is_empty() {
-        let ids = ids(&grants);
-        let text = format!("revoked the access of {name}: {}", ids.join(", "));
-        output.print(&json!({"name": name, "revoked": ids}), text);
+        report(ids(&grants).as_slice());
     }
     if untrusted.is_empty() { Ok(()) } else { Err(AccessError::Untrusted(ids(&untrusted).join(", "))) }
 }
