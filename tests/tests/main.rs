@@ -13,6 +13,7 @@ mod certificates;
 mod cli;
 mod clients;
 mod commands;
+mod connect;
 mod console;
 mod controllers;
 mod dead_webhook;

@@ -7,7 +7,7 @@ use clap::Command;
 type Groups = &'static [(&'static str, &'static [&'static str])];
 
 const GROUPS: Groups = &[
-    ("Setup Commands", &["dev", "install", "doctor", "reset"]),
+    ("Setup Commands", &["dev", "install", "connect", "doctor", "reset"]),
     ("Deployment Commands", &["apply", "diff", "history", "rollback", "remove", "image"]),
     ("Application Commands", &["ps", "logs", "exec", "run", "restart"]),
     ("Cluster Commands", &["status", "console", "cluster", "volume", "schedule", "drill"]),
@@ -28,6 +28,7 @@ const CLUSTER_GROUPS: Groups = &[
 const EXAMPLES: &[&str] = &[
     "barque dev --masters 1",
     "barque install --server https://10.0.0.1:6443 TOKEN",
+    "barque connect root@203.0.113.10",
     "barque apply -f shop/ --wait",
     "barque diff -f shop/",
     "barque history shop",

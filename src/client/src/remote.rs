@@ -8,6 +8,7 @@ use clap::Subcommand;
 use crate::cmd::apply::ApplyArgs;
 use crate::cmd::apply::diff::DiffArgs;
 use crate::cmd::cluster::ClusterArgs;
+use crate::cmd::connect::ConnectArgs;
 use crate::cmd::console::ConsoleArgs;
 use crate::cmd::image::ImageArgs;
 use crate::cmd::release::exec::ExecArgs;
@@ -21,11 +22,13 @@ use crate::cmd::release::run::RunArgs;
 use crate::cmd::schedule::ScheduleArgs;
 use crate::cmd::status::StatusArgs;
 use crate::cmd::volume::VolumeArgs;
-use crate::cmd::{apply, cluster, console, image, release, schedule, status, volume};
+use crate::cmd::{apply, cluster, connect, console, image, release, schedule, status, volume};
 
 /// The command to run.
 #[derive(Debug, Subcommand)]
 pub enum RemoteCommand {
+    /// Get access to a cluster over SSH, and add it to your kubeconfig as a context.
+    Connect(Box<ConnectArgs>),
     /// Show the cluster's health and problems. Short for `barque cluster status`.
     Status(StatusArgs),
     /// Inspect and operate a running cluster.
@@ -74,6 +77,7 @@ impl RemoteCommand {
             Self::Run(args) => run_to_end(runtime()?, release::run::run(*args)),
             Self::Restart(args) => Ok(runtime()?.block_on(release::restart::run(args))?),
             Self::Remove(args) => Ok(runtime()?.block_on(release::remove::run(args))?),
+            Self::Connect(args) => Ok(runtime()?.block_on(connect::run(*args))?),
             Self::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
             Self::Status(args) => runtime()?.block_on(status::run(args)),
             Self::Cluster(args) => runtime()?.block_on(cluster::run(args)),

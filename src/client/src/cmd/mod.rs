@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod claim_backups;
 pub mod cluster;
+pub mod connect;
 pub mod console;
 mod current_project;
 pub mod drill;
