@@ -268,6 +268,9 @@ fn inspecting_pod(service: &Value, node: Option<&str>) -> Value {
         "activeDeadlineSeconds": DEADLINE_SECONDS, "terminationGracePeriodSeconds": 0,
         "automountServiceAccountToken": false, "enableServiceLinks": false,
     });
+    if let Some(architecture) = service["nodeSelector"].get(crate::ARCHITECTURE_LABEL) {
+        spec["nodeSelector"][crate::ARCHITECTURE_LABEL] = architecture.clone();
+    }
     if let Some(node) = node {
         let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
         spec["affinity"] =

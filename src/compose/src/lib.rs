@@ -65,6 +65,9 @@ pub use layout::PER_NODE_VOLUMES;
 pub use load::is_compose;
 pub use recipe::Recipe;
 
+/// The label with a node's architecture, such as `amd64`.
+pub const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
+
 /// Variables by name.
 pub type Variables = BTreeMap<String, String>;
 
@@ -132,6 +135,9 @@ pub struct Choices {
     pub classes: Classes,
     /// It builds by [`recipes`], so the keys that a [`Build`] cannot hold carry over.
     pub uses_recipes: bool,
+    /// The only architecture that a service may run on, by the name of its container. It also holds for the services
+    /// that must share its node.
+    pub architectures: BTreeMap<String, String>,
 }
 
 /// The result of [`convert_with`].

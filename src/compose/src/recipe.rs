@@ -17,6 +17,8 @@ const IMAGE_CONTEXT: &str = "docker-image://";
 pub struct Recipe {
     /// What every builder understands.
     pub build: Build,
+    /// The platform of the nodes, which the caller sets if the user has named none.
+    pub inferred_platform: Option<String>,
     /// The name of the service's container.
     pub container: String,
     /// The names that Compose gives the image in the local Docker.

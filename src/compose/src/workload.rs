@@ -17,7 +17,7 @@ use crate::order::{self, DEPENDS_ON};
 use crate::project::{NAME_LABEL, PROJECT_LABEL, Project, checksum, object_name};
 use crate::restart::{self, Restart};
 use crate::storage::Storage;
-use crate::{Error, container, ingress, signal};
+use crate::{ARCHITECTURE_LABEL, Error, container, ingress, signal};
 
 /// Changes with the Secrets and ConfigMaps of a Pod, which restarts it.
 const CHECKSUM_ANNOTATION: &str = "barque.io/compose-checksum";
@@ -102,6 +102,9 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     if probe_has_variables {
         notes.insert(PROBE_VARIABLES.to_owned(), json!("true"));
         pod["nodeSelector"][NODE_LABEL] = json!("true");
+    }
+    if let Some(architecture) = architecture(project, plan, name) {
+        pod["nodeSelector"][ARCHITECTURE_LABEL] = json!(architecture);
     }
     if let Some(dependencies) = plan.dependencies.get(name) {
         notes.insert(DEPENDS_ON.to_owned(), json!(dependencies));
@@ -289,6 +292,13 @@ fn pod(service: &Node<'_>) -> Result<Value, Error> {
         pod["dnsPolicy"] = json!("ClusterFirstWithHostNet");
     }
     Ok(pod)
+}
+
+/// A companion's counts too: the first Pod of a group must not choose a node that the others cannot run on.
+fn architecture(project: &Project<'_>, plan: &Plan, name: &str) -> Option<String> {
+    let chosen = &project.choices.architectures;
+    let of_companion = || plan.layout.companions(name)?.iter().find_map(|other| chosen.get(other));
+    chosen.get(&object_name(name)).or_else(of_companion).cloned()
 }
 
 /// The first Pod of these services chooses a node, and the others follow.

@@ -86,3 +86,21 @@ fn a_waiver_leaves_its_ports_to_the_ingress_controller() {
     });
     assert_eq!((json!(targets), converted.warned()), (json!([[8080], [81]]), vec!["ports[0]"]));
 }
+
+#[test]
+fn an_architecture_holds_for_a_service_and_the_pod_that_inspects_its_image() {
+    let text = "services: {a: {image: a}, b: {image: b}}";
+    let input = Input {
+        sources: vec![("compose.yaml".to_owned(), text.to_owned())],
+        directory_name: "shop".to_owned(),
+        ..Input::default()
+    };
+    let choices = Choices { architectures: [("a".to_owned(), "arm64".to_owned())].into(), ..Choices::default() };
+    let images = Images::default();
+    let conversion = convert_with_choices(&input, &Memory(&[]), &Options::default(), &images, &choices).unwrap();
+    let selected = |spec: &Value| spec["nodeSelector"][ARCHITECTURE_LABEL].clone();
+    let workloads = conversion.converted.objects.iter().filter(|object| object["kind"] == "Deployment");
+    let found: Vec<Value> = workloads.map(|workload| selected(&workload["spec"]["template"]["spec"])).collect();
+    assert_eq!(json!(found), json!(["arm64", null]));
+    assert_eq!(selected(&images.inspections(&conversion)[0].pod["spec"]), "arm64");
+}
