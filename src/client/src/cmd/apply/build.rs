@@ -13,7 +13,9 @@ use barque_compose::Recipe;
 use barque_process::errln;
 use barque_process::run::{Run, RunError};
 
+use super::targets::DEFAULT_PLATFORM;
 use crate::cmd::files::ProjectDirectory;
+use crate::cmd::image::platform;
 
 /// Digits of an image's id in its tag.
 const TAG_DIGITS: usize = 12;
@@ -30,6 +32,17 @@ pub enum BuildError {
     Docker(#[source] io::Error),
     #[error("services.{service}.build: `docker {step}` failed ({status}); nothing was applied")]
     Failed { service: String, step: &'static str, status: ExitStatus },
+    #[error(
+        "services.{service}.build: `docker build` failed ({status}); nothing was applied. It builds for {wanted} on \
+         {engine}, which needs buildx, base images for {wanted}, and an emulator for RUN. After \"exec format error\", \
+         install one with `docker run --privileged --rm tonistiigi/binfmt --install {wanted}`"
+    )]
+    CrossFailed { service: String, status: ExitStatus, wanted: String, engine: String },
+    #[error(
+        "services.{service}.build: Docker built an image for {found} instead of {wanted}; nothing was applied. \
+         Install buildx, and check that the last FROM has an image for {wanted} and no --platform"
+    )]
+    Architecture { service: String, found: String, wanted: String },
     #[error("services.{service}.build: `docker build` reported no image id; nothing was applied")]
     NoImage { service: String },
     #[error("cannot write a temporary file for the build")]
@@ -97,6 +110,27 @@ pub fn local_name(recipe: &Recipe) -> String {
     format!("{}:latest", recipe.build.repository)
 }
 
+/// The platform that the user has named, which Docker finds by itself.
+pub fn named_platform(recipe: &Recipe) -> Option<String> {
+    recipe.build.platform.clone().or_else(|| std::env::var(DEFAULT_PLATFORM).ok())
+}
+
+/// What the image is built for. `None` is the builder's own architecture.
+pub fn architecture(recipe: &Recipe) -> Option<String> {
+    platform::architecture(&recipe.inferred_platform.clone().or_else(|| named_platform(recipe))?)
+}
+
+/// Docker's output goes straight to the terminal, so the cause is not known. A cross build has likely ones.
+fn explain(error: BuildError, wanted: Option<&str>) -> BuildError {
+    let (BuildError::Failed { service, status, .. }, Some(wanted)) = (&error, wanted) else { return error };
+    match query(&["version", "--format={{.Server.Arch}}"]) {
+        Some(engine) if !engine.is_empty() && engine != platform::of_nodes_for(wanted) => {
+            BuildError::CrossFailed { service: service.clone(), status: *status, wanted: wanted.to_owned(), engine }
+        }
+        _ => error,
+    }
+}
+
 /// Builds an image, and gives it Compose's tags too, under which later builds find it.
 pub fn build(recipe: &Recipe, directory: &ProjectDirectory, settings: Settings) -> Result<Built, BuildError> {
     let (service, builder) = (&recipe.build.service, Builder::of(recipe));
@@ -120,9 +154,19 @@ pub fn build(recipe: &Recipe, directory: &ProjectDirectory, settings: Settings) 
         // The daemon's builder has the name of the context.
         command.envs(query(&["context", "show"]).map(|context| (BUILDER, context)));
     }
-    run(service, "build", &mut command, input)?;
-    let id = docker(service, "inspect", &["--format={{.Id}}", &temporary])?;
-    let tag = tag(&id).ok_or_else(|| BuildError::NoImage { service: service.clone() })?;
+    let wanted = architecture(recipe);
+    run(service, "build", &mut command, input).map_err(|error| explain(error, wanted.as_deref()))?;
+    let description = docker(service, "inspect", &["--format={{.Id}} {{.Architecture}}", &temporary])?;
+    let mut words = description.split_whitespace();
+    let id = words.next().unwrap_or_default();
+    // The classic builder keeps the architecture of the base. No registry would notice.
+    if let Some((found, wanted)) = words.next().and_then(platform::architecture).zip(wanted)
+        && found != wanted
+    {
+        docker(service, "rmi", &[&temporary])?;
+        return Err(BuildError::Architecture { service: service.clone(), found, wanted });
+    }
+    let tag = tag(id).ok_or_else(|| BuildError::NoImage { service: service.clone() })?;
     let name = if settings.is_shipped { local_name(recipe) } else { format!("{}:{tag}", recipe.build.repository) };
     docker(service, "tag", &["--", &temporary, &name])?;
     for tag in &recipe.tags {
@@ -132,7 +176,7 @@ pub fn build(recipe: &Recipe, directory: &ProjectDirectory, settings: Settings) 
         }
     }
     docker(service, "rmi", &[&temporary])?;
-    Ok(Built { id: id.trim().to_owned(), name, uses_local_images: builder != Builder::Separate && !recipe.build.pull })
+    Ok(Built { id: id.to_owned(), name, uses_local_images: builder != Builder::Separate && !recipe.build.pull })
 }
 
 pub fn push(service: &str, image: &str) -> Result<(), BuildError> {
@@ -174,7 +218,8 @@ fn command(
     for (name, pairs) in [("build-arg", &build.args), ("label", &build.labels)] {
         command.args(pairs.iter().map(|(key, value)| format!("--{name}={key}={value}")));
     }
-    for (name, value) in [("target", &build.target), ("platform", &build.platform), ("network", &build.network)] {
+    let platform = recipe.inferred_platform.clone().or_else(|| build.platform.clone());
+    for (name, value) in [("target", &build.target), ("platform", &platform), ("network", &build.network)] {
         command.args(value.as_ref().map(|value| format!("--{name}={value}")));
     }
     command.args((build.no_cache || settings.no_cache).then_some("--no-cache"));
@@ -280,6 +325,14 @@ mod tests {
         ] {
             assert_eq!(line(&recipe, builder), format!("{start}|--secret=id=npm,env=BARQUE_SECRET_0|--|/shop/"));
         }
+    }
+
+    #[test]
+    fn the_platform_of_the_nodes_is_passed_to_docker() {
+        let mut recipe = Recipe::default();
+        recipe.inferred_platform = Some("linux/arm64".to_owned());
+        assert_eq!(line(&recipe, Builder::Classic), "build|--tag=new|--platform=linux/arm64|--|/shop/");
+        assert_eq!(architecture(&recipe).as_deref(), Some("arm64"));
     }
 
     #[test]

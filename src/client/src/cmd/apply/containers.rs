@@ -20,6 +20,11 @@ pub fn pod_spec(object: &Value) -> &Value {
     object.pointer(spec_pointer(object)).unwrap_or(&Value::Null)
 }
 
+pub fn pod_spec_mut(object: &mut Value) -> Option<&mut Value> {
+    let pointer = spec_pointer(object);
+    object.pointer_mut(pointer)
+}
+
 /// The only container of a Compose service.
 pub fn first(object: &Value) -> &Value {
     &pod_spec(object)["containers"][0]
@@ -30,8 +35,7 @@ pub fn all(object: &Value) -> impl Iterator<Item = &Value> {
 }
 
 pub fn all_mut(object: &mut Value) -> impl Iterator<Item = &mut Value> {
-    let pointer = spec_pointer(object);
-    let fields = object.pointer_mut(pointer).and_then(Value::as_object_mut).into_iter().flatten();
+    let fields = pod_spec_mut(object).and_then(Value::as_object_mut).into_iter().flatten();
     fields.filter(|(key, _)| LISTS.contains(&key.as_str())).filter_map(|(_, list)| list.as_array_mut()).flatten()
 }
 

@@ -93,7 +93,7 @@ impl Delivery {
             self.locals.push(local.map_err(|source| ApplyError::Ship { image, source })?);
         }
         match project {
-            Some(project) => project.build(push, command).await,
+            Some(project) => project.build(clusters, push, command).await,
             None => Ok(()),
         }
     }
@@ -119,9 +119,9 @@ impl Delivery {
             }
             return Ok(None);
         };
-        project.ship(&cluster.remote, &mut shipper).await?;
+        project.ship(cluster, &mut shipper).await?;
         shipper.confirm().await?;
-        let Live { images, workloads } = project.live(&cluster.remote).await?;
+        let Live { images, workloads, .. } = project.live(&cluster.remote).await?;
         let by_default = self.pins_by_default.get(cluster.position.unwrap_or(0)) == Some(&true);
         let is_pinned = self.args.pin_images.unwrap_or(by_default || pins::is_marked(&workloads));
         if is_pinned {

@@ -6,6 +6,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
+use super::targets::TargetError;
 use crate::cmd::files::label;
 use crate::cmd::image::error::ImageError;
 use crate::cmd::release::cluster::ContextsError;
@@ -21,6 +22,18 @@ pub enum ApplyError {
     Compose(#[from] barque_compose::Error),
     #[error(transparent)]
     Build(#[from] BuildError),
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    #[error(
+        "nothing was applied: your Docker's image of services.{service} is for {image}, not linux/{wanted}; \
+         apply without --no-build"
+    )]
+    BuiltForOther { service: String, image: String, wanted: String },
+    #[error(
+        "nothing was applied: {image} is for {platform}, but the nodes of {workload} are {nodes}; \
+         build or pull it with their --platform"
+    )]
+    ShippedForOther { image: String, platform: String, workload: String, nodes: String },
     #[error("nothing was applied: cannot ship {image}")]
     Ship { image: String, source: ImageError },
     #[error("nothing was applied: {image} was shipped, but is gone; do all images fit into the namespace's limit?")]

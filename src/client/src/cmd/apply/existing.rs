@@ -15,10 +15,13 @@ use crate::cmd::release::hooks::client::Client;
 const CONCURRENCY: usize = 8;
 
 /// What earlier applies have left of a project.
+#[derive(Default)]
 pub struct Live {
     pub images: Images,
     /// The newest of each service that the project still has.
     pub workloads: Vec<Value>,
+    pub pods: Vec<Value>,
+    pub claims: Vec<Value>,
 }
 
 /// The project's namespace, and the query that selects its objects, for URLs.
@@ -52,7 +55,7 @@ pub async fn read_live(remote: &Remote, conversion: &Conversion) -> Result<Live,
         let own = found.iter().filter(|it| containers::first(it)["name"] == name);
         own.max_by_key(|&it| it["metadata"].text("creationTimestamp")).cloned()
     });
-    Ok(Live { images: Images::of(&found, &pods, &claims), workloads: newest.collect() })
+    Ok(Live { images: Images::of(&found, &pods, &claims), workloads: newest.collect(), pods, claims })
 }
 
 /// For each object, the workload that the cluster has under its name, or null.

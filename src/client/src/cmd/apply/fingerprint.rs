@@ -11,12 +11,14 @@ use std::collections::BTreeMap;
 use barque_compose::Recipe;
 use serde_json::{Value, json};
 
-use super::build::query;
+use super::build::{architecture, named_platform, query};
 use crate::cmd::files::ProjectDirectory;
 pub use files::Listing;
 
 /// Changes with what is hashed.
 const VERSION: u32 = 1;
+/// Earlier releases built for this one without naming it. It is not hashed, so that their fingerprints stay valid.
+const IMPLIED_PLATFORM: &str = "linux/amd64";
 /// What a build inherits from an image, beside its layers, as far as both Docker and buildx report it.
 const SETTINGS: [&str; 7] = ["Env", "Entrypoint", "Cmd", "User", "WorkingDir", "Volumes", "StopSignal"];
 
@@ -30,9 +32,11 @@ pub fn of(
     uses_local_images: bool,
 ) -> Option<String> {
     let Recipe { build, inputs, .. } = recipe;
-    let platform = build.platform.clone().or_else(|| std::env::var("DOCKER_DEFAULT_PLATFORM").ok());
+    let inferred = recipe.inferred_platform.clone().filter(|platform| platform != IMPLIED_PLATFORM);
+    let platform = inferred.or_else(|| named_platform(recipe));
     let built: Vec<&String> = recipe.after.iter().map(|service| earlier.get(service)).collect::<Option<_>>()?;
-    let architecture = platform.as_deref().and_then(|it| it.split('/').nth(1));
+    let architecture = architecture(recipe);
+    let architecture = architecture.as_deref();
     let base = |image: &String| {
         let local = if uses_local_images { in_docker(image, architecture) } else { None };
         let (layers, config) = local.or_else(|| in_registry(image, architecture))?;
@@ -64,11 +68,7 @@ fn in_docker(image: &str, architecture: Option<&str>) -> Option<(Value, Value)> 
 
 /// BuildKit keeps the bases that it pulls to itself. Only one platform is fetched, because registries count each.
 fn in_registry(image: &str, architecture: Option<&str>) -> Option<(Value, Value)> {
-    let wanted = architecture.unwrap_or(match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    });
+    let wanted = architecture.unwrap_or(barque_model::names::architecture(std::env::consts::ARCH));
     let index = query_json(&["buildx", "imagetools", "inspect", "--raw", "--", image])?;
     let mut reference = image.to_owned();
     if let Some(all) = index["manifests"].as_array() {
@@ -133,6 +133,13 @@ mod tests {
         assert_ne!(after("ln -s shared/lib l.txt"), after("ln -s shared/lib l.txt; echo 2 >shared/lib"));
         let with_argument = fingerprint("", "", |it| it.build.args.extend([("A".to_owned(), "1".to_owned())]));
         assert_ne!(with_argument.unwrap(), plain);
+    }
+
+    #[test]
+    fn the_platform_counts_but_amd64_keeps_the_earlier_fingerprint() {
+        let built_for = |platform: &str| fingerprint("", "", |it| it.inferred_platform = Some(platform.to_owned()));
+        assert_eq!(built_for("linux/amd64").unwrap(), fingerprint("", "", |_| {}).unwrap());
+        assert_ne!(built_for("linux/amd64").unwrap(), built_for("linux/arm64").unwrap());
     }
 
     #[test]

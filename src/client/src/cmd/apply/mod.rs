@@ -11,6 +11,7 @@ mod fingerprint;
 mod first;
 mod images;
 mod neighbours;
+mod nodes;
 mod pins;
 mod project;
 mod repeat;
@@ -18,6 +19,7 @@ mod request;
 mod shipping;
 mod sources;
 mod tags;
+mod targets;
 mod tidy;
 
 use barque_admin::remote::RemoteArgs;

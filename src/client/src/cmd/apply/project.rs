@@ -11,7 +11,8 @@ use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::Image;
 use barque_api::validation::Fields as _;
 use barque_compose::{
-    Choices, Conversion, Images, Input, OptionalBuild, Options, Warning, convert_with_choices, optional_builds, recipes,
+    Choices, Conversion, Images, Input, OptionalBuild, Options, Recipe, Warning, convert_with_choices, optional_builds,
+    recipes,
 };
 use barque_images::Reference;
 use barque_images::shipped::Name;
@@ -23,8 +24,10 @@ use serde_json::{Value, json};
 use super::build::Settings;
 use super::error::{ApplyError, unreadable};
 use super::existing::Live;
+use super::nodes::{Nodes, selected_architecture};
 use super::shipping::Shipper;
 use super::tags::{Lookup, tag};
+use super::targets::{DEFAULT_PLATFORM, Destination, Targets};
 use super::{containers, existing, images};
 use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::files::{ProjectDirectory, label};
@@ -70,6 +73,8 @@ pub struct Project {
     no_cache: bool,
     /// One for each of the draft's builds.
     made: Vec<Made>,
+    /// For each cluster, the architectures that built services are restricted to, by container.
+    restrictions: Vec<BTreeMap<String, String>>,
     /// The values of [`SOURCES`] for the present cluster, by container.
     sources: BTreeMap<String, String>,
     /// Without built images, and without knowledge of any cluster.
@@ -126,6 +131,7 @@ impl Project {
             no_build: args.no_build,
             no_cache: args.no_cache,
             made: Vec::new(),
+            restrictions: Vec::new(),
             sources: BTreeMap::new(),
             draft,
             warned: BTreeSet::new(),
@@ -212,11 +218,12 @@ impl Project {
     }
 
     /// `command` tells how to ship the images again.
-    pub async fn build(&mut self, push: bool, command: &str) -> Result<(), ApplyError> {
+    pub async fn build(&mut self, clusters: &[Cluster], push: bool, command: &str) -> Result<(), ApplyError> {
         if self.draft.builds.is_empty() {
             return Ok(());
         }
-        let recipes = recipes(&self.input, &self.directory, &self.options, &self.choices)?;
+        let mut recipes = recipes(&self.input, &self.directory, &self.options, &self.choices)?;
+        self.target(clusters, &mut recipes).await?;
         self.made = if self.no_build {
             made::find_all(&recipes, &self.directory, command).await?
         } else {
@@ -228,12 +235,46 @@ impl Project {
         Ok(())
     }
 
+    /// Gives the recipes the platform of their nodes, and finds the Pods that must be kept off other nodes.
+    async fn target(&mut self, clusters: &[Cluster], recipes: &mut [Recipe]) -> Result<(), ApplyError> {
+        let mut destinations = Vec::new();
+        for Cluster { remote, .. } in clusters {
+            let (nodes, live) = tokio::try_join!(Nodes::read(remote, self.namespace()), self.live(remote))?;
+            destinations.push(Destination { nodes, live });
+        }
+        let variable = std::env::var(DEFAULT_PLATFORM).ok();
+        let objects = &self.draft.converted.objects;
+        let targets = Targets { recipes, objects, destinations: &destinations, variable: variable.as_deref() };
+        let (mut inferred, mut restrictions) = (Vec::new(), vec![BTreeMap::new(); destinations.len()]);
+        for recipe in targets.recipes {
+            let architecture = targets.architecture(recipe)?;
+            if let Some(architecture) = &architecture {
+                for (restricted, destination) in restrictions.iter_mut().zip(&destinations) {
+                    restricted.extend(targets.restrictions(recipe, architecture, destination));
+                }
+            } else if clusters.is_empty() {
+                let service = &recipe.build.service;
+                errln!("Note: without a cluster, {service} is built for your Docker's architecture; see `platform`.");
+            }
+            inferred.push(architecture.filter(|_| targets.named(recipe).is_none()));
+        }
+        for (recipe, architecture) in recipes.iter_mut().zip(inferred) {
+            recipe.inferred_platform = architecture.map(|name| format!("linux/{name}"));
+        }
+        self.restrictions = restrictions;
+        Ok(())
+    }
+
     /// Decides the built services' images for one cluster, and ships those that are new.
-    pub async fn ship(&mut self, remote: &Remote, shipper: &mut Shipper<'_>) -> Result<(), ApplyError> {
+    pub async fn ship(&mut self, cluster: &Cluster, shipper: &mut Shipper<'_>) -> Result<(), ApplyError> {
+        self.choices.architectures = self.restrictions.get(cluster.position.unwrap_or(0)).cloned().unwrap_or_default();
+        for (container, architecture) in &self.choices.architectures {
+            shipper.note_restriction(container, architecture);
+        }
         if self.made.is_empty() {
             return Ok(());
         }
-        let (namespace, workloads) = (&self.draft.converted.namespace, self.live(remote).await?.workloads);
+        let (namespace, workloads) = (&self.draft.converted.namespace, self.live(&cluster.remote).await?.workloads);
         let held = if self.ships() { shipper.held(namespace).await? } else { Vec::new() };
         self.sources.clear();
         for made in &self.made {
@@ -249,6 +290,10 @@ impl Project {
     pub fn replace_images(&mut self, workloads: &[Value]) {
         let changed = workloads.iter().filter(|it| !self.draft.converted.objects.contains(it)).map(containers::first);
         self.choices.images = changed.map(|it| (it.text("name").to_owned(), it.text("image").to_owned())).collect();
+        for workload in workloads {
+            let container = containers::first(workload).text("name").to_owned();
+            self.choices.architectures.extend(selected_architecture(workload).map(|own| (container, own.to_owned())));
+        }
     }
 
     /// Adds what the new images declare. A dry run starts no Pod, so it learns that only of the `shipped` ones.

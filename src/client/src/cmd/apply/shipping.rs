@@ -5,12 +5,17 @@ use std::collections::BTreeMap;
 use barque_admin::images::ShippedImage;
 use barque_admin::routes::ListImages;
 use barque_api::compose::Image;
+use barque_api::validation::Fields as _;
+use barque_compose::ARCHITECTURE_LABEL;
 use barque_images::Reference;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::containers;
 use super::error::ApplyError;
+use super::nodes::Nodes;
+use super::targets::platforms;
 use crate::cmd::image::local::Local;
+use crate::cmd::image::platform::architecture;
 use crate::cmd::image::ship::ship;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::inputs::namespace_of;
@@ -33,6 +38,10 @@ impl<'a> Shipper<'a> {
 
     pub fn note(&self, text: String) {
         self.cluster.note(text);
+    }
+
+    pub fn note_restriction(&self, workload: &str, architecture: &str) {
+        self.note(format!("Note: {workload} is restricted to {architecture} nodes."));
     }
 
     /// The images of a namespace that a ready node holds.
@@ -75,15 +84,47 @@ impl<'a> Shipper<'a> {
     ) -> Result<(), ApplyError> {
         let mut users = BTreeMap::<String, Vec<&mut Value>>::new();
         for object in objects {
-            let namespace = namespace_of(object, self.namespace).to_owned();
-            for container in containers::all_mut(object).filter(|it| containers::names(it, image)) {
-                users.entry(namespace.clone()).or_default().push(container);
+            if containers::all(object).any(|container| containers::names(container, image)) {
+                let namespace = namespace_of(object, self.namespace).to_owned();
+                users.entry(namespace).or_default().push(object);
             }
         }
-        for (namespace, users) in users {
-            let name = self.ship(local, &namespace).await?;
-            for container in users {
-                containers::set_image(container, &name);
+        for (namespace, mut workloads) in users {
+            let nodes = Nodes::read(&self.cluster.remote, &namespace).await?;
+            let wanted: Vec<String> =
+                nodes.architectures_for(workloads[0]).iter().map(|name| format!("linux/{name}")).collect();
+            let local = local.variant_for(&wanted).await;
+            for workload in &mut workloads {
+                self.restrict(workload, &local, &nodes)?;
+            }
+            let name = self.ship(&local, &namespace).await?;
+            for container in workloads.into_iter().flat_map(containers::all_mut) {
+                if containers::names(container, image) {
+                    containers::set_image(container, &name);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps a workload's Pods off the nodes that cannot run an image, and refuses if that leaves none.
+    fn restrict(&self, workload: &mut Value, local: &Local, nodes: &Nodes) -> Result<(), ApplyError> {
+        let Some(own) = architecture(&local.platform) else { return Ok(()) };
+        let (met, name) = (nodes.architectures_for(workload), workload["metadata"].text("name").to_owned());
+        // Shipping itself refuses an image that no node of the cluster can run.
+        if met.iter().all(|other| *other == own) || (nodes.listed.is_empty() && !nodes.architectures.contains(&own)) {
+            return Ok(());
+        }
+        if !met.contains(own.as_str()) {
+            let (image, platform) = (local.repository.clone(), local.platform.clone());
+            return Err(ApplyError::ShippedForOther { image, platform, workload: name, nodes: platforms(met) });
+        }
+        self.note_restriction(&name, &own);
+        // The cluster refuses a `nodeSelector` that is no map, so one is left as it is.
+        if let Some(spec) = containers::pod_spec_mut(workload).and_then(Value::as_object_mut) {
+            let selector = spec.entry("nodeSelector").or_insert(Value::Null);
+            if selector.is_null() || selector.is_object() {
+                selector[ARCHITECTURE_LABEL] = json!(own);
             }
         }
         Ok(())

@@ -19,6 +19,7 @@ use super::listener::REPOSITORY;
 const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_hours(2);
 
+#[derive(Clone)]
 pub struct Local {
     /// The last part of its name, which its shipped name keeps.
     pub repository: String,
@@ -27,6 +28,8 @@ pub struct Local {
     /// Whether it has a tag other than the temporary one of a push.
     pub is_tagged: bool,
     pub platform: String,
+    /// Docker would take another platform of this image, unless it is told this one.
+    is_variant: bool,
     pub description: Image,
     /// How to ship it again.
     pub command: String,
@@ -39,7 +42,9 @@ pub struct Local {
 struct Inspected {
     id: String,
     repo_tags: Option<Vec<String>>,
+    #[serde(default)]
     os: String,
+    #[serde(default)]
     architecture: String,
     #[serde(default)]
     config: Value,
@@ -59,6 +64,7 @@ impl Local {
             repository: repository.to_owned(),
             is_tagged: found.repo_tags.iter().flatten().any(|tag| !tag.ends_with(&temporary)),
             platform: format!("{}/{}", found.os, found.architecture),
+            is_variant: false,
             description: Image::from_config(String::new(), &found.config),
             id: found.id,
             command,
@@ -66,11 +72,38 @@ impl Local {
         })
     }
 
+    /// The image for one of these platforms if Docker has that, and otherwise this one.
+    ///
+    /// The containerd image store keeps several platforms under one id. It describes the engine's own, or nothing if
+    /// that was not pulled.
+    pub async fn variant_for(&self, platforms: &[String]) -> Self {
+        if platforms.contains(&self.platform) {
+            return self.clone();
+        }
+        for platform in platforms {
+            let flag = format!("--platform={platform}");
+            // It fails if Docker lacks the platform, or the flag.
+            if let Ok(json) = query("image inspect", &[flag.as_str(), "--", self.id.as_str()]).await
+                && let Ok([found]) = serde_json::from_str::<[Inspected; 1]>(&json)
+                && format!("{}/{}", found.os, found.architecture) == *platform
+            {
+                let description = Image::from_config(String::new(), &found.config);
+                return Self { platform: platform.clone(), is_variant: true, description, ..self.clone() };
+            }
+        }
+        self.clone()
+    }
+
+    /// For `docker save` and `docker push`. A Docker that can inspect a variant has the flag there too.
+    pub(super) fn platform_flag(&self) -> Option<String> {
+        self.is_variant.then(|| format!("--platform={}", self.platform))
+    }
+
     pub(super) async fn save(&self) -> Result<Saved, ImageError> {
-        let id = self.id.clone();
+        let (id, flag) = (self.id.clone(), self.platform_flag());
         blocking(move || {
             let directory = temporary_directory();
-            let file = save_in(&directory, &id).map_err(|source| ImageError::Save { directory, source })?;
+            let file = save_in(&directory, &id, flag).map_err(|source| ImageError::Save { directory, source })?;
             Ok(Saved::open(file)?)
         })
         .await
@@ -98,10 +131,10 @@ pub(super) fn temporary_directory() -> PathBuf {
 }
 
 /// The file has no name, so an interrupted command leaves nothing behind.
-fn save_in(directory: &Path, id: &str) -> io::Result<File> {
+fn save_in(directory: &Path, id: &str, platform_flag: Option<String>) -> io::Result<File> {
     let mut file = tempfile::tempfile_in(directory)?;
     let mut command = Command::new("docker");
-    command.args(["save", "--", id]);
+    command.arg("save").args(platform_flag).args(["--", id]);
     let run = Run::new(&mut command, SAVE_TIMEOUT).stdio(Stdio::null(), file.try_clone()?.into(), Stdio::piped());
     run.output_blocking().map_err(|error| io::Error::other(format!("`docker save` failed: {}", error.message())))?;
     file.rewind()?;

@@ -4,6 +4,7 @@ mod chunks;
 pub mod error;
 mod listener;
 pub mod local;
+pub mod platform;
 mod progress;
 mod push;
 pub mod ship;

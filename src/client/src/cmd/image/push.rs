@@ -32,6 +32,8 @@ pub enum PushError {
     Untagged,
     #[error("the Docker daemon is on another machine")]
     Remote,
+    #[error("the Docker daemon is in a virtual machine")]
+    VirtualMachine,
     #[error("the Docker daemon does not reach this command")]
     Silent,
     #[error("Docker pushed {0} images for the platform")]
@@ -84,6 +86,9 @@ pub async fn push(local: &Local, claimed: BTreeMap<Digest, u64>) -> Result<Pushe
     if !local.is_tagged {
         return Err(PushError::Untagged);
     }
+    if is_in_virtual_machine().await {
+        return Err(PushError::VirtualMachine);
+    }
     let host = query("context inspect", &["--format", "{{.Endpoints.docker.Host}}"]).await?;
     // A remote daemon would push to a port of its own machine.
     if !host.starts_with("unix://") {
@@ -100,7 +105,8 @@ pub async fn push(local: &Local, claimed: BTreeMap<Digest, u64>) -> Result<Pushe
 
     let tag = format!("{address}/{REPOSITORY}:latest");
     let mut command = Command::new("docker");
-    command.arg("--config").arg(settings.path()).args(["--host", host.trim(), "push", "--quiet", tag.as_str()]);
+    command.arg("--config").arg(settings.path()).args(["--host", host.trim(), "push", "--quiet"]);
+    command.args(local.platform_flag()).arg(&tag);
     command.env_remove("DOCKER_CONTEXT").env_remove("DOCKER_CONTENT_TRUST").env_remove("DOCKER_AUTH_CONFIG");
     query("tag", &[local.id.as_str(), tag.as_str()]).await?;
     let (outcome, ()) = tokio::join!(receive(&registry, &listener, &mut command), remove_stale_tags());
@@ -108,6 +114,14 @@ pub async fn push(local: &Local, claimed: BTreeMap<Digest, u64>) -> Result<Pushe
     outcome?;
     let received = std::mem::take(&mut *registry.received.lock());
     assemble(received, &registry.claimed, &local.platform)
+}
+
+/// Such a daemon has a Unix socket here, but its own loopback interface. A push would fail for each image, after up to
+/// [`FIRST_REQUEST_TIMEOUT`]. Docker Desktop has a virtual machine on Linux and WSL too.
+async fn is_in_virtual_machine() -> bool {
+    let is_desktop = |product: String| product.starts_with("Docker Desktop");
+    !cfg!(target_os = "linux")
+        || query("version", &["--format", "{{.Server.Platform.Name}}"]).await.is_ok_and(is_desktop)
 }
 
 async fn receive(registry: &Arc<Registry>, listener: &TcpListener, command: &mut Command) -> Result<(), PushError> {

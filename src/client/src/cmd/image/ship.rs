@@ -45,6 +45,7 @@ pub async fn defaults(remote: &Remote) -> Result<Option<ImageDefaults>, CallErro
 /// Returns once the image has all its copies. A dry run only finds its name, and has the cluster check it.
 pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, dry_run: bool) -> Result<Name, ImageError> {
     let list = cluster.remote.call(ListImages::request(namespace.to_owned())).await?.body;
+    let local = &local.variant_for(&list.platforms).await;
     check_platform(local, &list.platforms)?;
     let verb = if dry_run { "Checking" } else { "Shipping" };
     let progress = Progress::new(format!("{}{verb} {}", cluster.prefix, local.repository));
@@ -145,7 +146,11 @@ impl Shipment<'_> {
     /// The first encoding of an image wins, so that another Docker's does not change its name.
     async fn contents(&mut self, namespace: &str) -> Result<Contents, ImageError> {
         let local = self.local;
-        let same_id = self.known.iter().filter(|record| record.image.source_id == local.id);
+        // The platforms of a multi-platform image have one id.
+        let same_id = self
+            .known
+            .iter()
+            .filter(|record| record.image.source_id == local.id && record.image.contents.platform == local.platform);
         if let Some(contents) = best_record(same_id, &local.repository) {
             return Ok(contents);
         }

@@ -14,6 +14,7 @@ use crate::cmd::apply::shipping::Shipper;
 use crate::cmd::apply::{containers, tidy};
 use crate::cmd::files::ProjectDirectory;
 use crate::cmd::image::local::Local;
+use crate::cmd::image::platform::architecture;
 
 /// Annotation of a workload: `FINGERPRINT IMAGE`. It is not in the Pod template, so it restarts nothing.
 pub const SOURCES: &str = "barque.dev/sources";
@@ -23,6 +24,8 @@ pub const SOURCES: &str = "barque.dev/sources";
 pub struct Made {
     pub service: String,
     pub container: String,
+    /// That which its image must have, if it is known.
+    architecture: Option<String>,
     /// The image to ship.
     local: Option<Local>,
     /// The image's name in the registry.
@@ -114,7 +117,8 @@ async fn inspect(recipe: &Recipe, id: &str, command: &str) -> Result<Local, Appl
     let local = Local::inspect_as(id, &recipe.container, command.to_owned()).await;
     let mut local = local.map_err(|source| ApplyError::Ship { image: recipe.build.service.clone(), source })?;
     local.service = Some(recipe.build.service.clone());
-    Ok(local)
+    let wanted: Vec<String> = build::architecture(recipe).iter().map(|name| format!("linux/{name}")).collect();
+    Ok(local.variant_for(&wanted).await)
 }
 
 /// The fingerprint of a workload's image. It does not count once something else has changed the image.
@@ -125,7 +129,13 @@ fn recorded(workload: &Value) -> Option<&str> {
 
 impl Made {
     fn of(recipe: &Recipe) -> Self {
-        Self { service: recipe.build.service.clone(), container: recipe.container.clone(), ..Self::default() }
+        let (service, container) = (recipe.build.service.clone(), recipe.container.clone());
+        Self { service, container, architecture: build::architecture(recipe), ..Self::default() }
+    }
+
+    /// The architecture that is needed, unless an image of this platform has it.
+    fn needs_other_than(&self, platform: &str) -> Option<&str> {
+        self.architecture.as_deref().filter(|wanted| architecture(platform).as_deref() != Some(*wanted))
     }
 
     /// Returns the service's image in a cluster, and the value of [`SOURCES`]. That cluster has the project's
@@ -143,6 +153,10 @@ impl Made {
             shipper.note(format!("Note: {} keeps its image, because {why}.", self.service));
             running.image.to_owned()
         } else if let Some(local) = &self.local {
+            if let Some(wanted) = self.needs_other_than(&local.platform) {
+                let (service, image) = (self.service.clone(), local.platform.clone());
+                return Err(ApplyError::BuiltForOther { service, image, wanted: wanted.to_owned() });
+            }
             shipper.ship(local, namespace).await?
         } else {
             self.pushed.clone().ok_or_else(|| ApplyError::NotBuilt { service: self.service.clone() })?
@@ -158,6 +172,7 @@ impl Made {
             (old == new, image == pushed)
         } else {
             let record = held.iter().find(|it| it.image.contents.name.to_string() == image);
+            let record = record.filter(|it| self.needs_other_than(&it.image.contents.platform).is_none());
             (
                 record.is_some(),
                 record.zip(self.local.as_ref()).is_some_and(|(it, local)| it.image.source_id == local.id),
