@@ -17,6 +17,7 @@ use barque_process::errors::chain;
 
 use super::network;
 use super::old_masters::{self, Certificates};
+use crate::cmd::remedy::{Sentence, relayed, without_connection};
 
 const ASK_AS_ADMIN: &str = "run this as a cluster administrator, against an upgraded master";
 
@@ -36,8 +37,14 @@ struct Facts {
     now: Timestamp,
 }
 
-/// Checks a cluster, given its full status and its response to `/cluster/survive`.
-pub async fn check(remote: &Remote, status: Reply<Status>, survival: &Survival, is_single_endpoint: bool) -> Report {
+/// Checks a cluster, given its full status and its response to `/cluster/survive`. Returns the report to print, and
+/// the one for JSON, whose commands have no connection options.
+pub async fn check(
+    remote: &Remote,
+    status: Reply<Status>,
+    survival: &Survival,
+    is_single_endpoint: bool,
+) -> (Report, Report) {
     let Reply { body: Status { mut cluster, health, .. }, json, .. } = status;
     let (now, mut certificates) = (World::system().now(), None);
     if health.is_none() {
@@ -49,7 +56,7 @@ pub async fn check(remote: &Remote, status: Reply<Status>, survival: &Survival, 
     }
     // A master that sends findings has read the bucket for them.
     let backups = remote.call(ListBackups { bucket: health.is_none() }).await;
-    judge(&Facts {
+    let facts = Facts {
         status: cluster,
         health,
         survives: survival.report.survives,
@@ -59,7 +66,8 @@ pub async fn check(remote: &Remote, status: Reply<Status>, survival: &Survival, 
         safeguards: survival.safeguards,
         teams: survival.teams.clone(),
         now,
-    })
+    };
+    (judge(&facts), without_connection(|| judge(&facts)))
 }
 
 fn judge(facts: &Facts) -> Report {
@@ -79,9 +87,11 @@ fn judge(facts: &Facts) -> Report {
     findings.extend(facts.health.as_ref().map(notifications));
     findings.push(match facts.backups.as_ref().map(|list| list.recovery_key_id.as_deref()) {
         Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
-        Ok(None) => {
-            Finding::fail("recovery", "there is no recovery key", "`barque cluster recovery-key`, and store it")
-        }
+        Ok(None) => Finding::fail(
+            "recovery",
+            "there is no recovery key",
+            Sentence::new("`{}`, and store it", &["barque cluster recovery-key"]),
+        ),
         Err(why) => unchecked("recovery", why),
     });
     match facts.safeguards {
@@ -93,32 +103,41 @@ fn judge(facts: &Facts) -> Report {
 }
 
 /// The areas of the status that are checks of their own, and what it means if the status says nothing of one.
-const OWN_CHECKS: [(&str, Area, &str, &str); 3] = [
-    ("certs", Area::Certificates, "not checked: no master listed its certificates", ASK_AS_ADMIN),
-    ("backups", Area::Backups, "none are scheduled", "`barque cluster config set backup.enabled=true`"),
-    ("off-site", Area::OffSite, "no scheduled backup goes to a bucket", "set backup.s3 and backup.enabled"),
+const OWN_CHECKS: [(&str, Area, &str, Sentence); 3] = [
+    ("certs", Area::Certificates, "not checked: no master listed its certificates", Sentence::text(ASK_AS_ADMIN)),
+    (
+        "backups",
+        Area::Backups,
+        "none are scheduled",
+        Sentence::new("`{}`", &["barque cluster config set backup.enabled=true"]),
+    ),
+    (
+        "off-site",
+        Area::OffSite,
+        "no scheduled backup goes to a bucket",
+        Sentence::text("set backup.s3 and backup.enabled"),
+    ),
 ];
 
 fn of_area(check: &'static str, area: Area, health: &Health) -> Option<Finding> {
     let problems: Vec<&str> = health.of(area).map(|it| it.problem.as_str()).collect();
     match health.of(area).next() {
-        Some(first) => Some(Finding::fail(check, problems.join("; "), &first.remedy)),
-        None => {
-            advisory(check, health, |it| it == area).or_else(|| Some(Finding::ok(check, health.summary.get(&area)?)))
-        }
+        Some(first) => Some(Finding::fail(check, relayed(problems.join("; ")), relayed(&first.remedy))),
+        None => advisory(check, health, |it| it == area)
+            .or_else(|| Some(Finding::ok(check, relayed(health.summary.get(&area)?)))),
     }
 }
 
 /// Warns of the first advisory finding in some areas.
 fn advisory(check: &'static str, health: &Health, is_wanted: impl Fn(Area) -> bool) -> Option<Finding> {
     let first = health.findings.iter().find(|it| it.advisory && is_wanted(it.area))?;
-    Some(Finding::warn(check, &first.problem, &first.remedy))
+    Some(Finding::warn(check, relayed(&first.problem), relayed(&first.remedy)))
 }
 
 /// Of masters that send no findings. A client behind a load balancer cannot ask each of them, so that only warns.
 fn certs(Certificates { overdue, unchecked }: &Certificates) -> Finding {
     if !overdue.is_empty() {
-        return Finding::fail("certs", overdue.join("; "), "see `barque cluster certs`");
+        return Finding::fail("certs", overdue.join("; "), Sentence::new("see `{}`", &["barque cluster certs"]));
     }
     if !unchecked.is_empty() {
         let problem = format!("the certificates of {} were not checked", unchecked.join(", "));
@@ -129,20 +148,26 @@ fn certs(Certificates { overdue, unchecked }: &Certificates) -> Finding {
 
 /// A cluster may have other backups of its volumes, so having none of Barque's is only a warning.
 fn volumes(health: &Health) -> Finding {
-    let remedy = "install restic on the nodes, and `barque cluster config set backup.volumes.enabled=true`";
+    let remedy = Sentence::new(
+        "install restic on the nodes, and `{}`",
+        &["barque cluster config set backup.volumes.enabled=true"],
+    );
     of_area("volumes", Area::VolumeBackups, health)
         .unwrap_or_else(|| Finding::warn("volumes", "the claims' data is in no backup", remedy))
 }
 
 /// Prometheus may watch the cluster instead, so having no receiver is only a warning.
 fn notifications(health: &Health) -> Finding {
-    let remedy = "`barque cluster config set notifications.receiversFile=FILE`; see docs/operate/notifications.md";
+    let remedy = Sentence::new(
+        "`{}`; see docs/operate/notifications.md",
+        &["barque cluster config set notifications.receiversFile=FILE"],
+    );
     of_area("notify", Area::Notifications, health)
         .unwrap_or_else(|| Finding::warn("notify", "there is no receiver, so nobody is told of problems", remedy))
 }
 
 fn unchecked(check: &'static str, why: &str) -> Finding {
-    Finding::fail(check, format!("not checked: {why}"), ASK_AS_ADMIN)
+    Finding::fail(check, format!("not checked: {}", relayed(why)), ASK_AS_ADMIN)
 }
 
 fn quorum(status: &ClusterStatus) -> Finding {
@@ -162,7 +187,7 @@ fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
         let warning = health.and_then(|health| advisory("health", health, |area| areas.clone().all(|it| it != area)));
         return warning.unwrap_or_else(|| Finding::ok("health", "the masters report no problem"));
     }
-    Finding::fail("health", problems.join("; "), "see `barque cluster status`")
+    Finding::fail("health", relayed(problems.join("; ")), Sentence::new("see `{}`", &["barque cluster status"]))
 }
 
 fn versions(status: &ClusterStatus) -> Finding {
@@ -175,7 +200,7 @@ fn versions(status: &ClusterStatus) -> Finding {
         return Finding::fail(
             "versions",
             message,
-            "finish the upgrade: `barque cluster upgrade --binary FILE --sha256 HEX`",
+            Sentence::new("finish the upgrade: `{}`", &["barque cluster upgrade --binary FILE --sha256 HEX"]),
         );
     }
     Finding::ok("versions", message)
@@ -208,7 +233,11 @@ fn audit(safeguards: Safeguards) -> Finding {
     if safeguards.audit {
         return Finding::ok("audit", "the audit log is on");
     }
-    Finding::fail("audit", "the audit log is off", "`barque cluster config set audit.policyFile=FILE`")
+    Finding::fail(
+        "audit",
+        "the audit log is off",
+        Sentence::new("`{}`", &["barque cluster config set audit.policyFile=FILE"]),
+    )
 }
 
 fn auth(safeguards: Safeguards) -> Finding {
@@ -246,15 +275,18 @@ fn teams(teams: Option<&Teams>) -> Finding {
     let Some(teams) = teams else { return Finding::warn("teams", format!("not checked: {TOO_OLD}"), ASK_AS_ADMIN) };
     let (problem, remedy) = if !teams.isolation {
         let problem = "a user of one namespace can take another's host names and ports".to_owned();
-        (problem, "add NamespaceIsolation to admission.enable; see docs/operate/teams.md")
+        (problem, Sentence::text("add NamespaceIsolation to admission.enable; see docs/operate/teams.md"))
     } else if !teams.problems.is_empty() {
         (
-            some(&teams.problems, "; "),
-            "`barque cluster team create NAME --existing`, or list a shared host in each namespace",
+            relayed(some(&teams.problems, "; ")),
+            Sentence::new(
+                "`{}`, or list a shared host in each namespace",
+                &["barque cluster team create NAME --existing"],
+            ),
         )
     } else if !teams.open.is_empty() {
         let problem = format!("people have roles in namespaces that are no team's: {}", some(&teams.open, ", "));
-        return Finding::warn("teams", problem, "`barque cluster team create NAME --existing`");
+        return Finding::warn("teams", problem, Sentence::new("`{}`", &["barque cluster team create NAME --existing"]));
     } else {
         return Finding::ok("teams", format!("namespaces are isolated, and {} belong to teams", teams.count));
     };
@@ -373,7 +405,7 @@ mod tests {
         response["problems"] = json!(["n1 has no route"]);
         let remote = way_to(&master(200, &response).await);
         let survival = remote.call(GetSurvival {}).await.unwrap().body;
-        let report = check(&remote, status, &survival, false).await.to_string();
+        let report = check(&remote, status, &survival, false).await.0.to_string();
         for line in [
             "FAIL  health    n1 has no route",
             "FAIL  certs     the CA ca expired at 2001-01-01",

@@ -293,16 +293,17 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
     }
     let (mut below, mut failures) = (String::new(), None);
     if production {
-        let report = checklist::check(remote, cluster, &survival, single.is_some()).await;
+        let (report, plain) = checklist::check(remote, cluster, &survival, single.is_some()).await;
         below = format!("\nProduction checklist:\n{report}");
         failures = report.failures();
-        json["checklist"] = json!(report);
+        json["checklist"] = json!(plain);
     }
     if let Some(warnings) = json.get_mut("warnings") {
         survival.report.warnings.extend(single);
         *warnings = json!(survival.report.warnings);
     }
-    output.print(&json, relayed(format!("{above}{}{below}", survival_text(&survival.report)).trim_end()));
+    let text = relayed(above + &survival_text(&survival.report)) + &below;
+    output.print(&json, text.trim_end());
     remote.learn().await;
     failures.map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }

@@ -44,6 +44,11 @@ pub fn for_cluster(cluster: &RemoteArgs, render: impl FnOnce() -> String) -> Str
     CLUSTER.sync_scope(connection_options(cluster), render)
 }
 
+/// Renders commands as JSON has them.
+pub fn without_connection<T>(render: impl FnOnce() -> T) -> T {
+    CLUSTER.sync_scope(String::new(), render)
+}
+
 /// The typed options among those of `wanted`, as ` -f a --env-file 'b c'`. `except` has the ids of those to omit.
 pub fn repeated(wanted: &Command, except: &[&str]) -> String {
     TYPED.get().map(|typed| typed_options(&typed.matches, wanted, except)).unwrap_or_default()

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::cmd::cluster::flagz::{Flags, has_generation, isolates_namespaces};
 use crate::cmd::release::hooks::{former, inputs};
+use crate::cmd::remedy::Sentence;
 
 /// Major and minor.
 pub type Version = (u32, u32);
@@ -72,8 +73,8 @@ pub struct Change {
     /// Whether a cluster with these options gets it.
     pub when: fn(&Flags) -> bool,
     pub scope: Scope,
-    pub effect: &'static str,
-    pub remedy: &'static str,
+    pub effect: Sentence,
+    pub remedy: Sentence,
 }
 
 pub const CHANGES: &[Change] = &[
@@ -82,48 +83,56 @@ pub const CHANGES: &[Change] = &[
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Members(later_phases),
-        effect: "These objects become Helm hooks, which run in their phases instead of with the rest of the release.",
-        remedy: "to keep one an ordinary object, remove helm.sh/hook from its manifest",
+        effect: Sentence::text(
+            "These objects become Helm hooks, which run in their phases instead of with the rest of the release.",
+        ),
+        remedy: Sentence::text("to keep one an ordinary object, remove helm.sh/hook from its manifest"),
     },
     Change {
         code: "OmittedHooks",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "Rollback and delete hooks are no longer left out. Only your files show whether you have any.",
-        remedy: "remove those that must not run before you apply the files again",
+        effect: Sentence::text(
+            "Rollback and delete hooks are no longer left out. Only your files show whether you have any.",
+        ),
+        remedy: Sentence::text("remove those that must not run before you apply the files again"),
     },
     Change {
         code: "JobInputs",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Objects(&["jobs.batch"], job_inputs),
-        effect: "These Jobs also run again when their ConfigMap or Secret changes, or their claim is replaced.",
-        remedy: "make each safe to repeat, or remove it from the files",
+        effect: Sentence::text(
+            "These Jobs also run again when their ConfigMap or Secret changes, or their claim is replaced.",
+        ),
+        remedy: Sentence::text("make each safe to repeat, or remove it from the files"),
     },
     Change {
         code: "FencedHostPath",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Objects(WORKLOADS, fenced_paths),
-        effect: "These fenced workloads no longer fail over if the path is on the node's own disk.",
-        remedy: SCRATCH_REMEDY,
+        effect: Sentence::text("These fenced workloads no longer fail over if the path is on the node's own disk."),
+        remedy: Sentence::text(SCRATCH_REMEDY),
     },
     Change {
         code: "InlineVolumes",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Objects(WORKLOADS, |it| upgrade::volume_gets_mounted(it.object, template(it.object)?)),
-        effect: "These workloads get their volumes without a check of rights. A blank RBD image is formatted.",
-        remedy: "delete those that must not start",
+        effect: Sentence::text(
+            "These workloads get their volumes without a check of rights. A blank RBD image is formatted.",
+        ),
+        remedy: Sentence::text("delete those that must not start"),
     },
     Change {
         code: "PersistentVolumes",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Objects(&[VOLUMES], |it| upgrade::volume_gets_mounted(it.object, &[])),
-        effect: "Pods that wait for these volumes start. A blank RBD image is formatted.",
-        remedy: "delete the workloads that must not start",
+        effect: Sentence::text("Pods that wait for these volumes start. A blank RBD image is formatted."),
+        remedy: Sentence::text("delete the workloads that must not start"),
     },
     Change {
         code: "NfsRight",
@@ -133,48 +142,55 @@ pub const CHANGES: &[Change] = &[
             &["clusterroles.rbac.authorization.k8s.io", "roles.rbac.authorization.k8s.io"],
             nfs_right,
         ),
-        effect: "These roles also allow rbd, cephfs and glusterfs volumes.",
-        remedy: "delete their bindings for teams that must not reach such servers",
+        effect: Sentence::text("These roles also allow rbd, cephfs and glusterfs volumes."),
+        remedy: Sentence::text("delete their bindings for teams that must not reach such servers"),
     },
     Change {
         code: "WildcardLosesNames",
         from: UP_TO_0_3,
         when: isolates_namespaces,
         scope: Scope::Objects(&[INGRESSES, SERVICES], |it| upgrade::wildcard_loses_names(it.object, it.namespace)),
-        effect: "These wildcards have the priority of a fallback, so other namespaces can take the names below them.",
-        remedy: "list all of the namespace's hosts in its annotation barque.dev/hosts",
+        effect: Sentence::text(
+            "These wildcards have the priority of a fallback, so other namespaces can take the names below them.",
+        ),
+        remedy: Sentence::text("list all of the namespace's hosts in its annotation barque.dev/hosts"),
     },
     Change {
         code: "BackupPipeline",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Objects(WORKLOADS, backup_pipeline),
-        effect: "These workloads' backups fail if any part of the command's pipeline does.",
-        remedy: "if a part may fail, write it as `{ PART || true; }`",
+        effect: Sentence::text("These workloads' backups fail if any part of the command's pipeline does."),
+        remedy: Sentence::text("if a part may fail, write it as `{ PART || true; }`"),
     },
     Change {
         code: "OldCommands",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "An old barque command restores a volume's newest backup, even one that the masters have found bad.",
-        remedy: "upgrade every copy of the command, also in CI",
+        effect: Sentence::text(
+            "An old barque command restores a volume's newest backup, even one that the masters have found bad.",
+        ),
+        remedy: Sentence::text("upgrade every copy of the command, also in CI"),
     },
     Change {
         code: "RebalanceEvictions",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "`barque schedule rebalance` names the Pods that it would have to stop first, and leaves them.",
-        remedy: "pass `--evict`, and `--lose-local-data` for Pods with local data",
+        effect: Sentence::new(
+            "`{}` names the Pods that it would have to stop first, and leaves them.",
+            &["barque schedule rebalance"],
+        ),
+        remedy: Sentence::text("pass `--evict`, and `--lose-local-data` for Pods with local data"),
     },
     Change {
         code: "BackupColumns",
         from: UP_TO_0_3,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "`barque volume backups` has a new last column, VERIFIED.",
-        remedy: "use `-o json` in scripts",
+        effect: Sentence::new("`{}` has a new last column, VERIFIED.", &["barque volume backups"]),
+        remedy: Sentence::text("use `-o json` in scripts"),
     },
     Change {
         code: "ReleaseWarnings",
@@ -183,9 +199,14 @@ pub const CHANGES: &[Change] = &[
         scope: Scope::Objects(&[INGRESSES, "persistentvolumeclaims", SERVICES], |it| {
             it.release.map(|name| format!("release {name}"))
         }),
-        effect: "If these do not work, or their port is taken, an apply only warns. It neither fails nor rolls back.",
-        remedy: "run `barque cluster config set releases.strict=true`; \
+        effect: Sentence::text(
+            "If these do not work, or their port is taken, an apply only warns. It neither fails nor rolls back.",
+        ),
+        remedy: Sentence::new(
+            "run `{}`; \
                  an apply then also restarts workloads whose configuration it changes",
+            &["barque cluster config set releases.strict=true"],
+        ),
     },
     Change {
         code: "WildcardRegainsNames",
@@ -195,41 +216,58 @@ pub const CHANGES: &[Change] = &[
             isolates_namespaces(flags) && chosen.map_or_else(|| lacks_generation_5(flags), |value| value == "true")
         },
         scope: Scope::Objects(&[INGRESSES, SERVICES], |it| upgrade::wildcard_regains_names(it.object, it.namespace)),
-        effect: "Other namespaces keep their names below these wildcards, but can add none.",
-        remedy: "annotate each with traefik.ingress.kubernetes.io/router.priority=1, \
-                 or run `barque cluster config set teams.wildcardsOwnNames=false` after the upgrade",
+        effect: Sentence::text("Other namespaces keep their names below these wildcards, but can add none."),
+        remedy: Sentence::new(
+            "annotate each with traefik.ingress.kubernetes.io/router.priority=1, \
+                 or run `{}` after the upgrade",
+            &["barque cluster config set teams.wildcardsOwnNames=false"],
+        ),
     },
     Change {
         code: "TeamPorts",
         from: ONLY_0_4,
         when: lacks_generation_5,
         scope: Scope::Cluster,
-        effect: "New teams get no load balancers or node ports. Existing teams keep theirs.",
-        remedy: "run `barque cluster team create NAME --existing --load-balancers 5 --node-ports 30`",
+        effect: Sentence::text("New teams get no load balancers or node ports. Existing teams keep theirs."),
+        remedy: Sentence::new(
+            "run `{}`",
+            &["barque cluster team create NAME --existing --load-balancers 5 --node-ports 30"],
+        ),
     },
     Change {
         code: "WebhookGroups",
         from: ONLY_0_4,
         when: |flags| flags.get("notifications.receiversFile").is_some_and(|file| !file.is_empty()),
         scope: Scope::Cluster,
-        effect: "A webhook gets each finding in a group of its own, and a new alert when the problem gets worse.",
-        remedy: "to get fewer pages, group the alerts by their labels in your paging service",
+        effect: Sentence::text(
+            "A webhook gets each finding in a group of its own, and a new alert when the problem gets worse.",
+        ),
+        remedy: Sentence::text("to get fewer pages, group the alerts by their labels in your paging service"),
     },
     Change {
         code: "AdvisoryFindings",
         from: ONLY_0_4,
         when: lacks_generation_5,
         scope: Scope::Cluster,
-        effect: "`barque cluster status --check` passes despite early warnings, such as a disk that is 81% full.",
-        remedy: "turn on or off each option of generation 5 that `barque cluster config defaults` lists",
+        effect: Sentence::new(
+            "`{}` passes despite early warnings, such as a disk that is 81% full.",
+            &["barque cluster status --check"],
+        ),
+        remedy: Sentence::new(
+            "turn on or off each option of generation 5 that `{}` lists",
+            &["barque cluster config defaults"],
+        ),
     },
     Change {
         code: "WorkloadOptOuts",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Objects(WORKLOADS, workload_opt_out),
-        effect: "Neither the leader nor `barque schedule rebalance` moves the Pods of these workloads.",
-        remedy: "to let them move, annotate each with barque.dev/rebalance=true",
+        effect: Sentence::new(
+            "Neither the leader nor `{}` moves the Pods of these workloads.",
+            &["barque schedule rebalance"],
+        ),
+        remedy: Sentence::text("to let them move, annotate each with barque.dev/rebalance=true"),
     },
     Change {
         code: "NodeOptOuts",
@@ -238,193 +276,229 @@ pub const CHANGES: &[Change] = &[
         scope: Scope::Objects(&["nodes"], |it| {
             keeps_node(|key| it.object.annotation(key).unwrap_or_default().to_owned()).then(|| OPT_OUT.to_owned())
         }),
-        effect: "Neither the leader nor `barque schedule rebalance` moves Pods off these nodes.",
-        remedy: "to let them move, remove that annotation",
+        effect: Sentence::new(
+            "Neither the leader nor `{}` moves Pods off these nodes.",
+            &["barque schedule rebalance"],
+        ),
+        remedy: Sentence::text("to let them move, remove that annotation"),
     },
     Change {
         code: "NodesRankedLast",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Objects(&["nodes"], last_resort),
-        effect: "These nodes get only the new Pods that fit nowhere else.",
-        remedy: "remove the cause of the condition; `kubectl describe node` shows its message",
+        effect: Sentence::text("These nodes get only the new Pods that fit nowhere else."),
+        remedy: Sentence::new("remove the cause of the condition; `{}` shows its message", &["kubectl describe node"]),
     },
     Change {
         code: "SlowerMoves",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "`barque schedule rebalance` takes about 10 s for each Pod, or 70 s for one without readiness probes.",
-        remedy: "give scripts that much time, or add readiness probes",
+        effect: Sentence::new(
+            "`{}` takes about 10 s for each Pod, or 70 s for one without readiness probes.",
+            &["barque schedule rebalance"],
+        ),
+        remedy: Sentence::text("give scripts that much time, or add readiness probes"),
     },
     Change {
         code: "DiskEvictions",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "Under disk pressure, Pods that hold next to nothing of the disk stay until half of its reserve is gone.",
-        remedy: "to empty such a node sooner, drain it",
+        effect: Sentence::text(
+            "Under disk pressure, Pods that hold next to nothing of the disk stay until half of its reserve is gone.",
+        ),
+        remedy: Sentence::text("to empty such a node sooner, drain it"),
     },
     Change {
         code: "CpuLimitTransfer",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A leader whose cgroup allows a quarter of a core or less transfers leadership to a master with more.",
-        remedy: "raise the CPU limit of a master that must lead",
+        effect: Sentence::text(
+            "A leader whose cgroup allows a quarter of a core or less transfers leadership to a master with more.",
+        ),
+        remedy: Sentence::text("raise the CPU limit of a master that must lead"),
     },
     Change {
         code: "Interruptions",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A container that is stopped or paused in Docker runs again, whatever its exit code and Compose policy. \
+        effect: Sentence::text(
+            "A container that is stopped or paused in Docker runs again, whatever its exit code and Compose policy. \
                  Docker's own restart waits for the Pods' grace periods.",
-        remedy: "scale a workload to 0 instead of using `docker stop` or `docker pause`",
+        ),
+        remedy: Sentence::text("scale a workload to 0 instead of using `docker stop` or `docker pause`"),
     },
     Change {
         code: "ApiResponses",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "As in Kubernetes, responses and webhook reviews have `null` for some unset fields, \
+        effect: Sentence::text(
+            "As in Kubernetes, responses and webhook reviews have `null` for some unset fields, \
                  and a Pod that is deleted at once gets a deletionTimestamp first.",
-        remedy: "in scripts that only ever ran against Barque, treat `null` like a missing key",
+        ),
+        remedy: Sentence::text("in scripts that only ever ran against Barque, treat `null` like a missing key"),
     },
     Change {
         code: "StrictCertificates",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "Masters and nodes replace their certificates, and masters their own kubeconfigs. The old ones stay valid.",
-        remedy: "for strict clients such as Python 3.13 and fabric8, get a new kubeconfig",
+        effect: Sentence::text(
+            "Masters and nodes replace their certificates, and masters their own kubeconfigs. The old ones stay valid.",
+        ),
+        remedy: Sentence::text("for strict clients such as Python 3.13 and fabric8, get a new kubeconfig"),
     },
     Change {
         code: "EndedServers",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A Compose service that ends with code 0 fails its revision if it has a port or its own health check, \
+        effect: Sentence::text(
+            "A Compose service that ends with code 0 fails its revision if it has a port or its own health check, \
                  or was running before the update.",
-        remedy: "give a one-time task `deploy.mode: replicated-job`",
+        ),
+        remedy: Sentence::text("give a one-time task `deploy.mode: replicated-job`"),
     },
     Change {
         code: "ImagesComeFirst",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "An apply or rollback refuses to stop a ready Pod whose node cannot get the new image.",
-        remedy: "push the image first, or pass `--skip-image-check`",
+        effect: Sentence::text("An apply or rollback refuses to stop a ready Pod whose node cannot get the new image."),
+        remedy: Sentence::text("push the image first, or pass `--skip-image-check`"),
     },
     Change {
         code: "OvertakenApplies",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "An apply fails if one of the same release that began later has already been applied.",
-        remedy: "to replace the later one, repeat the command",
+        effect: Sentence::text("An apply fails if one of the same release that began later has already been applied."),
+        remedy: Sentence::text("to replace the later one, repeat the command"),
     },
     Change {
         code: "HookSettings",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A rollback also restores the ConfigMaps and Secrets that are upgrade hooks.",
-        remedy: "if one must keep its new values, apply it outside the release",
+        effect: Sentence::text("A rollback also restores the ConfigMaps and Secrets that are upgrade hooks."),
+        remedy: Sentence::text("if one must keep its new values, apply it outside the release"),
     },
     Change {
         code: "RunFirstSettings",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A ConfigMap or Secret with barque.dev/run-first that a running workload uses changes with the rest \
+        effect: Sentence::text(
+            "A ConfigMap or Secret with barque.dev/run-first that a running workload uses changes with the rest \
                  of the release, and a rollback restores it.",
-        remedy: "if it must change first, apply it on its own",
+        ),
+        remedy: Sentence::text("if it must change first, apply it on its own"),
     },
     Change {
         code: "UnchangedSources",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A Compose service whose sources are unchanged keeps its image, even without a build cache. \
+        effect: Sentence::text(
+            "A Compose service whose sources are unchanged keeps its image, even without a build cache. \
                  The first apply may restart it once.",
-        remedy: "to refresh what a RUN downloads, run `barque apply --no-cache`",
+        ),
+        remedy: Sentence::new("to refresh what a RUN downloads, run `{}`", &["barque apply --no-cache"]),
     },
     Change {
         code: "BuildTags",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A build moves its tags in the local Docker, and an apply removes the images that it replaces.",
-        remedy: "to keep a local image, give it another tag",
+        effect: Sentence::text(
+            "A build moves its tags in the local Docker, and an apply removes the images that it replaces.",
+        ),
+        remedy: Sentence::text("to keep a local image, give it another tag"),
     },
     Change {
         code: "NoBuild",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "`barque apply --no-build` builds nothing, not even a service without an image.",
-        remedy: "build the image first, or drop the flag",
+        effect: Sentence::new(
+            "`{}` builds nothing, not even a service without an image.",
+            &["barque apply --no-build"],
+        ),
+        remedy: Sentence::text("build the image first, or drop the flag"),
     },
     Change {
         code: "CompressedLayers",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "The next deploy of a shipped image sends all its layers once more, compressed. \
+        effect: Sentence::text(
+            "The next deploy of a shipped image sends all its layers once more, compressed. \
                  Both forms count towards a team's limit until the old revisions go.",
-        remedy: "raise `--image-storage` for a team that is near its limit",
+        ),
+        remedy: Sentence::text("raise `--image-storage` for a team that is near its limit"),
     },
     Change {
         code: "ImagesMakeRoom",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "Unneeded shipped images give way on a full disk and under disk pressure. \
+        effect: Sentence::text(
+            "Unneeded shipped images give way on a full disk and under disk pressure. \
                  The first eviction waits up to 15 s for that.",
-        remedy: "to keep an image, name it in a workload, or enlarge the disk",
+        ),
+        remedy: Sentence::text("to keep an image, name it in a workload, or enlarge the disk"),
     },
     Change {
         code: "CopyInOneZone",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "Shipping succeeds with a warning if no node of a second zone has room.",
-        remedy: "watch for the finding ImageCopiesLow",
+        effect: Sentence::text("Shipping succeeds with a warning if no node of a second zone has room."),
+        remedy: Sentence::text("watch for the finding ImageCopiesLow"),
     },
     Change {
         code: "DrainHandover",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A drain waits up to 5 minutes while its node has the last copy of a shipped image.",
-        remedy: "give scripts that much time, or pass `--disable-eviction` to `kubectl drain`",
+        effect: Sentence::text("A drain waits up to 5 minutes while its node has the last copy of a shipped image."),
+        remedy: Sentence::new("give scripts that much time, or pass `--disable-eviction` to `{}`", &["kubectl drain"]),
     },
     Change {
         code: "UnavailablePins",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A pinned image that nothing supplies is the cluster's finding PinUnavailable, \
-                 and fails `barque cluster status --check`.",
-        remedy: "follow the fix that `barque cluster status` prints",
+        effect: Sentence::new(
+            "A pinned image that nothing supplies is the cluster's finding PinUnavailable, \
+                 and fails `{}`.",
+            &["barque cluster status --check"],
+        ),
+        remedy: Sentence::new("follow the fix that `{}` prints", &["barque cluster status"]),
     },
     Change {
         code: "RestoreAsks",
         from: UP_TO_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "While a claim's backups have shrunk, a restore or dump that names none asks which. \
+        effect: Sentence::text(
+            "While a claim's backups have shrunk, a restore or dump that names none asks which. \
                  Backups that a restore leaves behind stay until they are accepted.",
-        remedy: "pass --backup, or run `barque volume accept CLAIM --yes` after a clean-up",
+        ),
+        remedy: Sentence::new("pass --backup, or run `{}` after a clean-up", &["barque volume accept CLAIM --yes"]),
     },
     Change {
         code: "FailedLoads",
         from: ONLY_0_4,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A restore in place ends after five failed attempts to load its dump.",
-        remedy: "have the command wait until the database accepts connections",
+        effect: Sentence::text("A restore in place ends after five failed attempts to load its dump."),
+        remedy: Sentence::text("have the command wait until the database accepts connections"),
     },
     Change {
         code: "CephDiscards",
@@ -433,43 +507,49 @@ pub const CHANGES: &[Change] = &[
         scope: Scope::Objects(&[VOLUMES], |it| {
             barque_api::rbd::is_provisioned(it.object).then(|| "its next mount".to_owned())
         }),
-        effect: "These Ceph volumes return the space of deleted files to their pool.",
-        remedy: "to keep that space allocated, add nodiscard to a volume's mountOptions",
+        effect: Sentence::text("These Ceph volumes return the space of deleted files to their pool."),
+        remedy: Sentence::text("to keep that space allocated, add nodiscard to a volume's mountOptions"),
     },
     Change {
         code: "PinnedPodsWait",
         from: UP_TO_0_5,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A Pod that no other node could take stays on a dead node until its toleration ends.",
-        remedy: "to evict one sooner, give it a shorter toleration for node.kubernetes.io/unreachable",
+        effect: Sentence::text("A Pod that no other node could take stays on a dead node until its toleration ends."),
+        remedy: Sentence::text("to evict one sooner, give it a shorter toleration for node.kubernetes.io/unreachable"),
     },
     Change {
         code: "ReplacementBackoff",
         from: UP_TO_0_5,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A workload whose new Pods keep being rejected, evicted or preempted within a minute \
+        effect: Sentence::text(
+            "A workload whose new Pods keep being rejected, evicted or preempted within a minute \
                  waits up to 5 minutes before it replaces them.",
-        remedy: "to end the wait after a repair, restart the workload",
+        ),
+        remedy: Sentence::text("to end the wait after a repair, restart the workload"),
     },
     Change {
         code: "EmptySuccessors",
         from: UP_TO_0_5,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A backed-up claim that began empty in the place of a deleted one is a finding, and keeps all its \
+        effect: Sentence::text(
+            "A backed-up claim that began empty in the place of a deleted one is a finding, and keeps all its \
                  backups. A restore of it asks which backup to take.",
-        remedy: "if it is meant to be empty, accept that with the command that the status prints",
+        ),
+        remedy: Sentence::text("if it is meant to be empty, accept that with the command that the status prints"),
     },
     Change {
         code: "CopiesAreKept",
         from: UP_TO_0_5,
         when: |_| true,
         scope: Scope::Cluster,
-        effect: "A restore in place keeps the former data on the node. A volume's directory on another node is set \
+        effect: Sentence::text(
+            "A restore in place keeps the former data on the node. A volume's directory on another node is set \
                  aside, and is a warning if it is from before the upgrade.",
-        remedy: "`barque volume list` shows each such copy, with the command that deletes it",
+        ),
+        remedy: Sentence::new("`{}` shows each such copy, with the command that deletes it", &["barque volume list"]),
     },
 ];
 

@@ -121,7 +121,9 @@ impl Report {
     pub fn json(&self) -> Value {
         let mut changes = Vec::new();
         for (it, objects) in self.found() {
-            changes.push(json!({"code": it.code, "effect": it.effect, "remedy": it.remedy, "objects": objects}));
+            changes.push(
+                json!({"code": it.code, "effect": it.effect.plain(), "remedy": it.remedy.plain(), "objects": objects}),
+            );
         }
         json!({"target": TARGET, "changes": changes, "unchecked": self.unchecked})
     }
@@ -134,7 +136,7 @@ impl Report {
             lines.push(format!("No object is affected by the changes up to {TARGET}."));
         }
         for (change, affected) in self.found() {
-            lines.push(relayed(change.effect));
+            lines.push(change.effect.to_string());
             for Affected { namespace, name, detail } in affected.iter().take(MAX_SHOWN) {
                 let place = if namespace.is_empty() { String::new() } else { format!(" in {namespace}") };
                 // Any team can write an annotation, and must not control an administrator's terminal.
@@ -145,7 +147,7 @@ impl Report {
                 let listing = Remedy::new("barque cluster upgrade --dry-run -o json", &[]);
                 lines.push(format!("  and {more} more, which `{listing}` lists"));
             }
-            lines.push(relayed(format!("  Remedy: {}\n", change.remedy)));
+            lines.push(format!("  Remedy: {}\n", change.remedy));
         }
         lines.extend(self.unchecked.iter().map(|what| relayed(format!("warning: could not check {what}"))));
         let preflight = Remedy::new("barque cluster upgrade --dry-run", &[]);
