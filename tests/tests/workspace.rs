@@ -14,7 +14,7 @@ const ONLY: &[(&str, &[&str])] = &[
     ("rocksdb", &["raft"]),
     ("bollard", &["agent"]),
     ("axum", &["apiserver"]),
-    ("clap", &["admin", "barque", "devtools"]),
+    ("clap", &["admin", "client", "devtools", "drill", "machine"]),
 ];
 
 /// Crates whose modules still import each other in a cycle. Take one off when it is untangled, and add none.
@@ -165,6 +165,23 @@ fn dependencies_follow_the_table() {
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+/// Keeps out what would stop the client from building on macOS, or make it as large as a master.
+#[test]
+fn the_client_needs_no_database_raft_netlink_or_agent() {
+    let below = |package: &str, flags: &str| {
+        let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        tree.args(["tree", "--offline", "--edges=normal,build", "--prefix=none", "--package", package]);
+        let output = tree.env("RUSTFLAGS", flags).current_dir(workspace_root()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let text = String::from_utf8(output.stdout).unwrap();
+        let is_below = |name: &&str| text.lines().any(|line| line.split(' ').next().unwrap().contains(name));
+        ["rocksdb", "openraft", "netlink", "barque-agent", "jemalloc"].into_iter().filter(is_below).collect::<Vec<_>>()
+    };
+    assert_eq!(below("barque-client", ""), [""; 0]);
+    assert_eq!(below("barque", "--cfg barque_client"), [""; 0]);
+    assert_eq!(below("barque", "").len(), 5);
 }
 
 /// What a module's top-level `use` items import from its own crate, as paths that

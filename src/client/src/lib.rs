@@ -3,6 +3,10 @@
 //!
 //! Its interface is the command line. The items here only serve to assemble the program, and may change in any version.
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
+#![expect(
+    missing_docs,
+    reason = "the items are internal to the program, and a comment on a value would change its help"
+)]
 
 mod cli;
 mod client_build;

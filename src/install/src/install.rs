@@ -17,6 +17,7 @@ use barque_raft::MemberRole;
 use crate::addresses::Reach;
 pub use crate::compat::{run_restore, run_restore_with_plan};
 use crate::config_file::Detail;
+use crate::doctor::Preflight as _;
 use crate::doctor::ports::Joiner;
 use crate::doctor::{self, Target};
 use crate::error::Error;

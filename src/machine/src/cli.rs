@@ -123,6 +123,26 @@ mod tests {
     }
 
     #[test]
+    fn the_client_build_knows_every_command() {
+        let names = |cli: clap::Command| {
+            let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());
+            visible.map(|command| command.get_name().to_owned()).collect::<std::collections::BTreeSet<_>>()
+        };
+        assert_eq!(names(barque_client::Cli::<barque_client::ClientCommand>::definition()), names(Cli::definition()));
+    }
+
+    /// The client's tests have the exact lines, but only stand-ins for these commands.
+    #[test]
+    fn the_commands_that_come_with_a_token_parse() {
+        for command in ["join", "join-node"] {
+            for flags in ["", " --replace h3", " --zone 'rack 2' --replace h3"] {
+                let line = format!("barque {command} T --server URL --name NAME --address HOST{flags}");
+                Cli::read(shlex::split(&line).unwrap()).unwrap();
+            }
+        }
+    }
+
+    #[test]
     fn the_words_after_a_service_belong_to_its_command() {
         let read = |line: &str| Cli::read(format!("barque {line}").split(' ')).map(|cli| format!("{:?}", cli.command));
         for (line, meaning) in [

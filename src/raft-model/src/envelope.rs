@@ -63,7 +63,8 @@ pub fn open<T: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<T, Envelop
 }
 
 /// The checked content of a stored value.
-pub(crate) fn content<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
+#[doc(hidden)]
+pub fn content<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
     let (sum, content) = stored.split_first_chunk::<CHECKSUM_BYTES>().ok_or(EnvelopeError::Short(stored.len()))?;
     if u32::from_le_bytes(*sum) != checksum(key, content) {
         return Err(EnvelopeError::Checksum);

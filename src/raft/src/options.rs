@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use barque_faults::Bug;
 use barque_store::{Limits, MasterId};
-use serde::{Deserialize, Serialize};
 
 use crate::error::OpenError;
 use crate::features::{FEATURE_LEVEL, FIRST_LEVEL};
 use crate::peers::wire::Wiring;
-use crate::types::{MemberRole, PeerNode};
 use crate::vault::Vault;
 
 pub use barque_raft_model::options::{Member, Placement};

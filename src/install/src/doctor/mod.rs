@@ -25,10 +25,10 @@ use barque_raft::MemberRole;
 use futures::future::join_all;
 
 use self::ports::Joiner;
-use barque_admin::checks::Level;
-pub use barque_admin::checks::{Finding, Report};
 
+use self::report::Level;
 pub(crate) use self::report::Preflight;
+pub use self::report::{Finding, Report};
 pub use self::watchdog_trial::{WatchdogTest, WatchdogTestError};
 use crate::addresses::Reach;
 use crate::error::Error;

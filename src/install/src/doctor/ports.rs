@@ -274,6 +274,7 @@ mod tests {
     use barque_admin::token::Token;
 
     use super::*;
+    use crate::doctor::Preflight as _;
 
     fn joiner<'a>(master: Option<&'a Place>, node: &str, reach: Reach) -> Joiner<'a> {
         Joiner { address: "10.0.0.2", reach, dir: Path::new("/elsewhere"), master, node: node.parse().ok() }

@@ -1,6 +1,7 @@
 //! Turns failed checks into the error that stops an installation.
 
-use barque_admin::checks::{Level, Report};
+pub(super) use barque_admin::checks::Level;
+pub use barque_admin::checks::{Finding, Report};
 
 use crate::error::Error;
 

@@ -36,6 +36,7 @@ use self::source::Opened;
 pub use self::volumes::{PlanOptions, ReadVolume};
 use crate::api;
 pub use crate::compat::{rehearse, rehearse_with_plan, rehearse_with_volumes, write, write_with_plan};
+use crate::doctor::Preflight as _;
 use crate::doctor::{self, Report};
 use crate::error::Error;
 use crate::installed::MASTER_CONFIG;

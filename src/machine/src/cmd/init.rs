@@ -141,7 +141,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         init(directory.path(), &["--address", "10.0.0.1", "--zone", "a"]).unwrap();
         let path = directory.path().join("etc").join(MASTER_CONFIG).display().to_string();
-        let Command::Server(args) = Cli::parse_from(["barque", "server", "--config", &path]).command else {
+        let Invocation::Local(Command::Server(args)) =
+            Cli::read(["barque", "server", "--config", &path]).unwrap().command
+        else {
             panic!("not server")
         };
         let args: &ServerArgs = &args;
