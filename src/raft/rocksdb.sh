@@ -40,6 +40,8 @@ echo "RocksDB: $(wc -l < "$work/all") files, some minutes" >&2
 case ${CARGO_BUILD_JOBS:-} in [1-9]*) jobs=$CARGO_BUILD_JOBS ;; *) jobs=$(nproc) ;; esac
 for unit in "$work"/*.cc; do echo "$unit"; done |
   xargs -P "$jobs" -I '{}' "$compiler" $flags -c '{}' -o '{}.o'
+# lz4-sys comes earlier on the linker's command line, and GNU ld, which Rust uses on arm64, does not look back.
+for name in lz4 lz4hc; do "$compiler" -x c -O3 -fPIC -c "$lz4/liblz4/lib/$name.c" -o "$work/$name.o"; done
 # Only this unit may use an extension, because it checks for it at run time.
 case $machine in aarch64-*) flags="$flags -march=armv8-a+crc" ;; esac
 "$compiler" $flags -c "$(dirname "$0")/crc32c.cc" -o "$work/crc32c.o"
