@@ -36,6 +36,7 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 /// Unanswered probes after which a connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
 /// How long sent data may stay unacknowledged.
+#[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retries of a request that the server says it has not processed.
 const RETRIES: usize = 2;

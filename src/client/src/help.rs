@@ -126,7 +126,7 @@ mod tests {
             Cli::read(example.split(' ')).expect(example);
             let name = example.split(' ').nth(1).unwrap();
             assert!(overview.contains(example), "{example}");
-            assert!(help(&format!("barque {name} -h")).contains(example), "{example}");
+            assert!(help(&format!("barque help {name}")).contains(example), "{example}");
         }
     }
 }

@@ -11,11 +11,13 @@ use tokio::process::Command;
 
 const SNAP_BROWSERS: [&str; 2] = ["firefox", "chromium"];
 
-/// Starts `$BROWSER` or `xdg-open`. The file is removed when the result is dropped.
+const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+
+/// Starts `$BROWSER` or the system's opener. The file is removed when the result is dropped.
 pub fn open(link: &str) -> io::Result<NamedTempFile> {
     let mut file = create_file(Path::new("/snap/bin"), std::env::home_dir())?;
     writeln!(file, r#"<!doctype html><meta http-equiv="refresh" content="0;url={}">"#, link.replace('&', "&amp;"))?;
-    let program = std::env::var_os("BROWSER").filter(|name| !name.is_empty()).unwrap_or_else(|| "xdg-open".into());
+    let program = std::env::var_os("BROWSER").filter(|name| !name.is_empty()).unwrap_or_else(|| OPENER.into());
     // In a process group of its own, or Ctrl-C would close the browser too.
     Command::new(program)
         .arg(file.path())

@@ -131,6 +131,16 @@ mod tests {
         assert_eq!(names(barque_client::Cli::<barque_client::ClientCommand>::definition()), names(Cli::definition()));
     }
 
+    #[test]
+    fn the_examples_of_the_help_parse() {
+        let help = Cli::read(["barque", "--help"]).unwrap_err().to_string();
+        let examples: Vec<&str> = help.lines().map(str::trim).filter(|line| line.starts_with("barque ")).collect();
+        assert!(examples.contains(&"barque dev --masters 1"), "{help}");
+        for example in examples {
+            Cli::read(example.split(' ')).expect(example);
+        }
+    }
+
     /// The client's tests have the exact lines, but only stand-ins for these commands.
     #[test]
     fn the_commands_that_come_with_a_token_parse() {

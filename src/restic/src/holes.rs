@@ -5,8 +5,6 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use nix::fcntl::{FallocateFlags, fallocate};
-
 const BLOCK_BYTES: u64 = 64 << 10;
 const EXECUTABLE: u32 = 0o111;
 
@@ -37,9 +35,21 @@ fn dig_file(path: &Path, metadata: &Metadata) -> io::Result<()> {
         block.clear();
         (&file).take(BLOCK_BYTES).read_to_end(&mut block)?;
         if zeros.starts_with(&block) {
-            let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-            fallocate(&file, flags, offset.cast_signed(), BLOCK_BYTES.cast_signed())?;
+            punch_hole(&file, offset)?;
         }
     }
     file.set_times(FileTimes::new().set_accessed(metadata.accessed()?).set_modified(metadata.modified()?))
+}
+
+#[cfg(target_os = "linux")]
+fn punch_hole(file: &File, offset: u64) -> io::Result<()> {
+    use nix::fcntl::{FallocateFlags, fallocate};
+
+    let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    Ok(fallocate(file, flags, offset.cast_signed(), BLOCK_BYTES.cast_signed())?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn punch_hole(_: &File, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }

@@ -91,7 +91,8 @@ impl Staging {
         let (directory, partial) = (self.directory(sha256), self.partial(sha256));
         DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(failed("create", &directory))?;
         let disk = statvfs(&directory).map_err(io::Error::from).map_err(failed("inspect", &directory))?;
-        let (needed, free) = (size + HEADROOM_BYTES, disk.blocks_available() * disk.fragment_size());
+        #[allow(clippy::useless_conversion, reason = "macOS counts blocks in 32 bits")]
+        let (needed, free) = (size + HEADROOM_BYTES, u64::from(disk.blocks_available()) * disk.fragment_size());
         if free < needed {
             return Err(Error::NoSpace { needed_mib: needed >> 20, free_mib: free >> 20 });
         }

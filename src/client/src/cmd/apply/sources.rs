@@ -316,7 +316,7 @@ mod tests {
             ("deploy/shop.yaml", "shop"),
             ("shop/", "shop"),
             ("_My Shop.prod.yml", "my-shop-prod"),
-            (".", "barque"),
+            (".", "client"),
             ("-", "default"),
             ("店.yaml", "default"),
             (long.as_str(), &long[..62]),

@@ -9,12 +9,12 @@ use barque_process::run::Run;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
-const STTY_TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// It blocks, so that no signal cancels it half-way.
 fn stty(arguments: &[&str]) -> io::Result<String> {
     let mut command = Command::new("stty");
-    let run = Run::new(command.args(arguments), STTY_TIMEOUT).stdio(Stdio::inherit(), Stdio::piped(), Stdio::piped());
+    let run = Run::new(command.args(arguments), TIMEOUT).stdio(Stdio::inherit(), Stdio::piped(), Stdio::piped());
     run.output_blocking().map_err(|error| io::Error::other(format!("stty: {}", error.message())))
 }
 
@@ -50,8 +50,10 @@ pub fn size() -> Option<Value> {
 /// Catches the signals that would end the process, from this call on. Gives the exit code that a shell reports for one.
 pub fn interruption() -> io::Result<impl Future<Output = u8>> {
     let mut waits = Vec::new();
-    for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()] {
-        if !is_ignored(kind) {
+    let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
+    let ignored = ignored(&mut Command::new("/bin/sh"), &kinds);
+    for kind in kinds {
+        if !ignored.contains(&kind.as_raw_value()) {
             let mut signals = signal(kind)?;
             waits.push(async move {
                 signals.recv().await;
@@ -67,10 +69,24 @@ pub fn interruption() -> io::Result<impl Future<Output = u8>> {
     })
 }
 
-/// As SIGHUP is under `nohup`.
-fn is_ignored(kind: SignalKind) -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| {
-        let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-        mask.is_some_and(|mask| mask & (1 << (kind.as_raw_value() - 1)) != 0)
-    })
+/// The numbers of the signals that this process ignores, as it does SIGHUP under `nohup`.
+///
+/// macOS has no `/proc` to ask, and `sigaction` is unsafe. But a shell inherits what is ignored, and cannot trap it.
+fn ignored(shell: &mut Command, kinds: &[SignalKind]) -> Vec<i32> {
+    const SCRIPT: &str = r#"for n; do caught=; trap caught=1 "$n"; kill "-$n" $$; [ -n "$caught" ] || echo "$n"; done"#;
+    shell.args(["-c", SCRIPT, "sh"]).args(kinds.iter().map(|kind| kind.as_raw_value().to_string()));
+    // Without a shell, all are caught.
+    let Ok(numbers) = Run::new(shell, TIMEOUT).output_blocking() else { return Vec::new() };
+    numbers.lines().filter_map(|number| number.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_that_nohup_ignores_is_told_from_one_that_it_does_not() {
+        let kinds = [SignalKind::hangup(), SignalKind::terminate()];
+        assert_eq!(ignored(Command::new("nohup").arg("/bin/sh"), &kinds), [SignalKind::hangup().as_raw_value()]);
+    }
 }
