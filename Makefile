@@ -18,7 +18,7 @@ drill-%: PROFILE := ci
 instructions: PROFILE := release
 bench: PROFILE := dist
 bench-%: PROFILE := dist
-client dist-client: PROFILE := release
+client dist-client: PROFILE := client
 install: override PROFILE := release
 dist: override PROFILE := dist
 # Unlike other builds, these also mark uncommitted changes in `barque --version`.
@@ -190,7 +190,7 @@ CLIENT_BUILDER := cargo build
 
 client: ## Build the client, which has the commands that talk to a cluster; also on macOS (TARGET=x86_64-apple-darwin)
 	$(CLIENT_FLAG) $(CLIENT_BUILDER) --locked -p barque --no-default-features --profile $(CARGO_PROFILE) $(TARGET:%=--target %) \
-	  --target-dir "$(CARGO_TARGET_DIR)/client" $(if $(DEBUG_BUILD),,--config profile.$(CARGO_PROFILE).strip=true)
+	  --target-dir "$(CARGO_TARGET_DIR)/client"
 	@echo "The client is $(CLIENT)"
 
 install: packages ## Build and install the release binary (PREFIX=/usr/local)
