@@ -23,6 +23,8 @@ pub enum ConnectError {
     NotKubeconfig { path: PathBuf, problem: String },
     #[error("your kubeconfig uses the name {0:?} for another cluster or credential; choose another --name")]
     NameTaken(String),
+    #[error("your kubeconfig uses the name {wanted:?} for another cluster, so the new context is {name}")]
+    OtherName { wanted: String, name: String },
     #[error("cannot run ssh")]
     Ssh(#[source] io::Error),
     #[error("cannot read the configuration of ssh: {0}")]

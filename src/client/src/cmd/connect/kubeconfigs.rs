@@ -19,7 +19,38 @@ use super::error::ConnectError;
 const KINDS: [&str; 3] = ["cluster", "user", "context"];
 const CURRENT: &str = "current-context";
 /// Strings to YAML 1.2, which we write, but booleans to YAML 1.1, which kubectl reads.
-const OLD_BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
+const OLD_BOOLEANS: [(&str, bool); 6] =
+    [("y", true), ("n", false), ("yes", true), ("no", false), ("on", true), ("off", false)];
+/// The booleans of a kubeconfig.
+const FLAGS: [&str; 4] = ["colors", "disable-compression", "insecure-skip-tls-verify", "provideClusterInfo"];
+
+fn old_boolean(word: &str) -> Option<bool> {
+    OLD_BOOLEANS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
+}
+
+/// Reads the booleans as kubectl does.
+fn settle_flags(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(settle_flags),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                match field.as_str().and_then(old_boolean).filter(|_| FLAGS.contains(&name.as_str())) {
+                    Some(flag) => *field = Value::Bool(flag),
+                    None => settle_flags(field),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Whether a word that we write for a string could be something else to kubectl, as `no` and `1_000` are.
+fn is_ambiguous(word: &str) -> bool {
+    let may_be_number = word.trim_start_matches(['+', '-', '.']).starts_with(|first: char| first.is_ascii_digit())
+        && word.chars().all(|character| character.is_ascii_alphanumeric() || "+-._:".contains(character));
+    (may_be_number || old_boolean(word).is_some())
+        && serde_yaml::from_str::<Value>(word).is_ok_and(|read| read.is_string())
+}
 
 /// The file of `--kubeconfig`, else those of `KUBECONFIG`, else the one in the home directory. Never empty.
 pub fn paths(named: Option<&Path>, variable: Option<OsString>) -> Result<Vec<PathBuf>, ConnectError> {
@@ -63,7 +94,8 @@ impl File {
         if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
             return Ok(Self::empty(path));
         }
-        let content: Value = serde_yaml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+        let mut content: Value = serde_yaml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+        settle_flags(&mut content);
         let is_list = |kind: &&str| content.given(&format!("{kind}s")).is_none_or(Value::is_array);
         if !content.is_object() || !matches!(content.text("kind"), "" | "Config") || !KINDS.iter().all(is_list) {
             return Err(invalid("expected the kind Config, with lists of clusters, users and contexts".to_owned()));
@@ -194,7 +226,7 @@ impl Kubeconfigs {
 /// YAML that means the same to kubectl. JSON always does, and is the last resort.
 fn render(content: &Value) -> String {
     let quote = |line: &str| match line.rsplit_once(' ') {
-        Some((head, word)) if head.ends_with([':', '-']) && OLD_BOOLEANS.contains(&word.to_lowercase().as_str()) => {
+        Some((head, word)) if head.ends_with([':', '-']) && is_ambiguous(word) => {
             format!("{head} '{word}'\n")
         }
         _ => format!("{line}\n"),
@@ -268,6 +300,19 @@ users: [{name: work, user: {token: secret}}]
         assert_eq!(configs.entry("context", "m1").unwrap()["namespace"], "shop");
         assert_eq!((configs.current(), configs.files[0].is_changed), (Some("m1"), false));
         assert_eq!(configs.files[1].content.list("users").len(), 2);
+    }
+
+    #[test]
+    fn values_keep_the_type_that_they_have_for_kubectl() {
+        let home = tempdir().unwrap();
+        let path = home.path().join("config");
+        let text =
+            "clusters: [{cluster: {insecure-skip-tls-verify: yes}}]\nusers: [{args: ['1_000', '12:30', 'on'], n: 5}]";
+        std::fs::write(&path, text).unwrap();
+        let written = render(&File::read(&path).unwrap().content);
+        for line in ["insecure-skip-tls-verify: true\n", "- '1_000'\n", "- '12:30'\n", "- 'on'\n", ": 5\n"] {
+            assert!(written.contains(line), "{line}{written}");
+        }
     }
 
     #[test]

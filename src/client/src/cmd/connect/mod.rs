@@ -69,10 +69,10 @@ async fn add_context(
     let (credential, alias) = (&response.credential, target.alias(&args.destination));
     // Each step may have taken long, so the files are read again after it.
     let configs = Kubeconfigs::read(paths)?;
-    let name = args.name.clone().unwrap_or_else(|| configs.name_for(alias, credential));
+    let name = configs.name_for(args.name.as_deref().unwrap_or(alias), credential);
     let earlier_server = configs.earlier(&name).map(|(cluster, _)| cluster.text("server"));
     let servers = candidates(args.server.as_deref(), earlier_server, &target.host, credential);
-    let (endpoint, outcome) = probe::find(credential, &servers).await?;
+    let (mut endpoint, outcome) = probe::find(credential, &servers).await?;
 
     let mut configs = Kubeconfigs::read(paths)?;
     if !configs.admits(&name, credential) {
@@ -80,6 +80,11 @@ async fn add_context(
     }
     if args.name.is_none() && name != alias {
         outln!("Your kubeconfig uses the name {alias} for another cluster or credential, which stays as it is.");
+    }
+    if let (Outcome::Fails(_), Some((cluster, _))) = (&outcome, configs.earlier(&name)) {
+        // A mistyped --server must not cost a context its address.
+        endpoint.server = cluster.text("server").to_owned();
+        endpoint.tls_server_name = cluster.at("tls-server-name").as_str().map(str::to_owned);
     }
     let replaced = configs.earlier(&name).map(|(_, grant)| grant);
     let file = configs.put(&name, credential, &endpoint);
@@ -103,7 +108,11 @@ async fn add_context(
             if let Some(replaced) = &replaced {
                 revoke_replaced(args, &remote, replaced).await;
             }
-            Ok(())
+            // A script would go on with the other cluster.
+            match args.name.clone().filter(|wanted| *wanted != name) {
+                Some(wanted) => Err(ConnectError::OtherName { wanted, name }),
+                None => Ok(()),
+            }
         }
         Outcome::Fails(errors) => {
             for error in &errors {
