@@ -60,6 +60,8 @@ fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<Overdue> {
         _ => (format!("{path} on {master}"), not_renewed),
     };
     let is_early = start.is_some_and(|start| barque_model::clock::is_future(now, start));
+    // A machine without a real-time clock starts in the past. A new certificate would be from the past too.
+    let remedy = if is_early { "synchronize the clocks; see docs/operate/clocks.md" } else { remedy };
     let is_valid = !is_early && end.as_second() >= now.as_second();
     Some(Overdue { line: format!("{subject} {when}: {remedy}"), subject, is_valid })
 }
@@ -135,6 +137,13 @@ mod tests {
         assert!(check(365, 364).starts_with("expires at "));
         assert_eq!(check(30, 29), "");
         assert!(check(30, 31).starts_with("expired at "));
+    }
+
+    #[test]
+    fn a_ca_from_the_future_is_blamed_on_the_clock() {
+        let ca = json!({"role": "authority", "notBefore": day(3).to_string(), "notAfter": day(3650).to_string()});
+        let said = line("m1", &ca, day(0)).unwrap().line;
+        assert!(said.ends_with("(is the clock right?): synchronize the clocks; see docs/operate/clocks.md"), "{said}");
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! | text | defined by |
 //! |---|---|
 //! | a peer's refusal of a removed master; the marker file of quarantined data | `raft`: `REMOVED`, `QUARANTINED` |
+//! | the warning that a shipped image cannot run on some nodes | `shipping`: `placement` |
 //! | a `DiskFull` that the quota causes | `store`: `StoreError::quota_refusal` |
 //! | an exit or a verdict, in checkpoints and Pod statuses | `agent`: `Exit::is_lost`, `Verdict::is_disruption` |
 //! | conditions with a virtual IP's holder, withdrawn addresses, keys or subnets | `network`: `balancer`, `records`, `vip::subnets` |
@@ -46,6 +47,11 @@ pub fn is_old_kubeconfig(message: &str) -> bool {
 /// Whether an agent of 0.3.0 warns that a restored dump is still in the volume.
 pub fn has_restored_file(warning: &str) -> bool {
     warning.contains("may not have been loaded")
+}
+
+/// Whether a master warns that some nodes have another architecture than a shipped image.
+pub fn is_about_architecture(warning: &str) -> bool {
+    warning.ends_with("; select its nodes by kubernetes.io/arch")
 }
 
 /// The subject of a controller's line that was reported or stored without one.

@@ -358,7 +358,7 @@ async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(
             // Scripts capture the token from stdout, and their stderr goes to logs.
             let is_on_screen = stdout().is_terminal() && stderr().is_terminal();
             let token = if is_on_screen { created.token.as_str() } else { "TOKEN" };
-            let [install, join] = join_commands(remote.responder(), token, &created);
+            let [install, join] = join_commands(&address_for_others(remote).await, token, &created);
             errln!("  {install}\nor, without systemd:\n  {join}");
         }
         TokenAction::List => {
@@ -376,6 +376,26 @@ async fn token(remote: &Remote, output: Output, action: TokenAction) -> Result<(
         }
     }
     Ok(())
+}
+
+fn is_loopback(server: &str) -> bool {
+    url::Url::parse(server).is_ok_and(|url| match url.host() {
+        Some(url::Host::Ipv4(address)) => address.is_loopback(),
+        Some(url::Host::Ipv6(address)) => address.is_loopback(),
+        host => host == Some(url::Host::Domain("localhost")),
+    })
+}
+
+/// Where another machine reaches the API. This computer may do that through an SSH tunnel.
+async fn address_for_others(remote: &Remote) -> String {
+    let own = remote.responder().to_owned();
+    if !is_loopback(&own) {
+        return own;
+    }
+    // The token exists, so it is printed in any case.
+    let Ok(reply) = remote.call(GetFullStatus { full: false, bucket: false }).await else { return own };
+    let mut urls = reply.body.cluster.members.into_iter().filter(|member| member.reachable).map(|member| member.url);
+    urls.find(|url| !url.is_empty() && !is_loopback(url)).unwrap_or(own)
 }
 
 /// The commands that use a new token, with and without systemd.
