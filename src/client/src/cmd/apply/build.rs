@@ -13,6 +13,8 @@ use barque_compose::Recipe;
 use barque_process::errln;
 use barque_process::run::{Run, RunError};
 
+use super::docker::query;
+use super::programs;
 use super::targets::DEFAULT_PLATFORM;
 use crate::cmd::files::ProjectDirectory;
 use crate::cmd::image::platform;
@@ -21,7 +23,6 @@ use crate::cmd::image::platform;
 const TAG_DIGITS: usize = 12;
 /// For each step. A build may compile for hours.
 const TIMEOUT: Duration = Duration::from_hours(12);
-const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 /// The variable that selects the builder of buildx.
 const BUILDER: &str = "BUILDX_BUILDER";
 
@@ -160,8 +161,14 @@ pub fn build(recipe: &Recipe, directory: &ProjectDirectory, settings: Settings) 
     let mut words = description.split_whitespace();
     let id = words.next().unwrap_or_default();
     // The classic builder keeps the architecture of the base. No registry would notice.
-    if let Some((found, wanted)) = words.next().and_then(platform::architecture).zip(wanted)
-        && found != wanted
+    let labelled = words.next().and_then(platform::architecture);
+    if let Some(wanted) = wanted
+        && let Some(found) = labelled.filter(|found| *found != wanted).or_else(|| {
+            // The last build's image has passed.
+            let is_new = query(&["image", "inspect", "--format={{.Id}}", &local_name(recipe)]).as_deref() != Some(id);
+            let found = is_new.then(|| programs::architecture(&temporary, scratch.path()))??;
+            (platform::of_nodes_for(found) != platform::of_nodes_for(&wanted)).then(|| found.to_owned())
+        })
     {
         docker(service, "rmi", &[&temporary])?;
         return Err(BuildError::Architecture { service: service.clone(), found, wanted });
@@ -269,12 +276,6 @@ fn run(service: &str, step: &'static str, command: &mut Command, input: Stdio) -
         RunError::Failed { status, .. } => BuildError::Failed { service: service.to_owned(), step, status },
         error => BuildError::Docker(error.into()),
     })
-}
-
-/// The trimmed output of a `docker` command that an apply can do without. It prints nothing.
-pub fn query(arguments: &[&str]) -> Option<String> {
-    let output = Run::new(Command::new("docker").args(arguments), QUERY_TIMEOUT).output_blocking();
-    output.ok().map(|text| text.trim().to_owned())
 }
 
 #[cfg(test)]

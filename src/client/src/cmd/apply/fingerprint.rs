@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use barque_compose::Recipe;
 use serde_json::{Value, json};
 
-use super::build::{architecture, named_platform, query};
+use super::build::{architecture, named_platform};
+use super::docker::query;
 use crate::cmd::files::ProjectDirectory;
 pub use files::Listing;
 

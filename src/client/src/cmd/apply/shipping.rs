@@ -16,7 +16,7 @@ use super::nodes::Nodes;
 use super::targets::platforms;
 use crate::cmd::image::local::Local;
 use crate::cmd::image::platform::architecture;
-use crate::cmd::image::ship::ship;
+use crate::cmd::image::ship::{Purpose, ship};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::inputs::namespace_of;
 
@@ -52,7 +52,7 @@ impl<'a> Shipper<'a> {
 
     /// Returns the shipped name.
     pub async fn ship(&mut self, local: &Local, namespace: &str) -> Result<String, ApplyError> {
-        let shipped = ship(self.cluster, local, namespace, self.dry_run).await;
+        let shipped = ship(self.cluster, local, namespace, Purpose::Apply { dry_run: self.dry_run }).await;
         let name = shipped.map_err(|source| ApplyError::Ship { image: local.repository.clone(), source })?.to_string();
         self.descriptions.insert(name.clone(), local.description.clone());
         self.names.entry(namespace.to_owned()).or_default().push(name.clone());

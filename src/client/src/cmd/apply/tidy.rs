@@ -4,7 +4,8 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use super::build::{query, tag};
+use super::build::tag;
+use super::docker::query;
 
 /// `None` if Docker has no such image.
 pub fn id(image: &str) -> Option<String> {

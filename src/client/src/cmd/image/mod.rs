@@ -74,7 +74,7 @@ pub async fn run(args: ImageArgs) -> Result<(), ImageError> {
             let given = quoted(image.as_written());
             let command = format!("barque image ship {given} -n {namespace}, and use the name that it prints");
             let local = Local::inspect(&image, command).await?;
-            let name = ship::ship(&cluster, &local, namespace, false).await?;
+            let name = ship::ship(&cluster, &local, namespace, ship::Purpose::Alone).await?;
             outln!("{name}");
         }
         Action::List { namespace, all_namespaces, output } => {

@@ -42,16 +42,27 @@ pub async fn defaults(remote: &Remote) -> Result<Option<ImageDefaults>, CallErro
     }
 }
 
+/// Why an image is shipped.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    /// For workloads that the user writes.
+    Alone,
+    /// For those of an apply, which keeps them on nodes of the image's architecture.
+    Apply { dry_run: bool },
+}
+
 /// Returns once the image has all its copies. A dry run only finds its name, and has the cluster check it.
-pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, dry_run: bool) -> Result<Name, ImageError> {
+pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, purpose: Purpose) -> Result<Name, ImageError> {
     let list = cluster.remote.call(ListImages::request(namespace.to_owned())).await?.body;
     let local = &local.variant_for(&list.platforms).await;
     check_platform(local, &list.platforms)?;
+    let dry_run = matches!(purpose, Purpose::Apply { dry_run: true });
     let verb = if dry_run { "Checking" } else { "Shipping" };
     let progress = Progress::new(format!("{}{verb} {}", cluster.prefix, local.repository));
     let mut shipment = Shipment {
         cluster,
         local,
+        purpose,
         source: Source::new(local, list.accepts_compressed),
         // No node has checked the others.
         known: list.items.into_iter().filter(|item| item.is_uploaded).collect(),
@@ -117,6 +128,7 @@ fn best_record<'a>(records: impl Iterator<Item = &'a ShippedImage>, repository: 
 struct Shipment<'a> {
     cluster: &'a Cluster,
     local: &'a Local,
+    purpose: Purpose,
     source: Source<'a>,
     /// The namespace's completed uploads.
     known: Vec<ShippedImage>,
@@ -137,7 +149,9 @@ impl Shipment<'_> {
 
     fn warn(&mut self, warnings: &[String]) {
         for warning in warnings {
-            if self.warned.insert(warning.clone()) {
+            let is_handled =
+                matches!(self.purpose, Purpose::Apply { .. }) && barque_api::legacy::is_about_architecture(warning);
+            if !is_handled && self.warned.insert(warning.clone()) {
                 self.note(&format!("Warning: {warning}"));
             }
         }
