@@ -10,16 +10,12 @@ earlier run left, and ends with its objects deleted and all machines on.
 import contextlib
 import dataclasses
 import json
-import os
-import pathlib
 import shutil
-import signal
-import subprocess
-import tarfile
 from collections.abc import Iterator
 
-from cluster import Cluster, Json, prepare
-from lab import GATEWAY, KVM, TIMEOUT_SECONDS, Failure, Machine, eventually, expect, in_parallel, live_pid, run
+from cluster import Json, prepare
+from lab import GATEWAY, KVM, TIMEOUT_SECONDS, Machine, expect, in_parallel, run
+from outside_master import OutsideMaster
 
 # The directory on the server behind the StorageClass `nfs`.
 EXPORT = "/srv/nfs"
@@ -28,7 +24,7 @@ AGENT_ENVIRONMENT = "/etc/barque-agent/environment"
 MASTER_OPTIONS: dict[str, object] = {} if KVM else {"timings.nodeGraceMs": 30000}
 
 
-class TwoNodes(Cluster):
+class TwoNodes(OutsideMaster):
     """Two machines as nodes, and a master outside them."""
 
     def all_machines(self) -> list[Machine]:
@@ -36,18 +32,6 @@ class TwoNodes(Cluster):
 
     def master_options(self) -> dict[str, object]:
         return MASTER_OPTIONS
-
-    @property
-    def home(self) -> pathlib.Path:
-        """The master's binary, configuration, data and log."""
-        return self.kubeconfig.parent / "master"
-
-    def api_url(self) -> str:
-        return f"https://{GATEWAY}:6443"
-
-    def barque(self, *arguments: str) -> str:
-        """Runs a command of Barque as the cluster's administrator, outside the machines."""
-        return run("env", f"KUBECONFIG={self.kubeconfig}", self.home / "barque", *arguments)
 
     def node_of(self, pod: str) -> Machine:
         name = self.get("pod", pod)["spec"].get("nodeName")
@@ -91,47 +75,6 @@ class TwoNodes(Cluster):
         finally:
             run("nft", "delete table inet partition")
 
-    def start_master(self, options: dict[str, object] | None = None) -> None:
-        """Starts or restarts it, with these options besides the scenario's. It outlives this program."""
-        self.stop_master()
-        settings = self.master_options() | (options or {})
-        command = [str(self.home / "barque"), "server", f"--config={self.home / 'etc/server.yaml'}"]
-        command += [f"--set={option}={value}" for option, value in settings.items()]
-        with (self.home / "master.log").open("ab") as log:
-            master = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-        (self.home / "pid").write_text(str(master.pid))
-
-        def ready_or_ended() -> None:
-            if master.poll() is None:
-                self.kubectl("get", "--raw=/readyz")
-
-        eventually(ready_or_ended)
-        if master.poll() is not None:
-            raise Failure(f"the master ended: {(self.home / 'master.log').read_text()[-1000:]}")
-
-    def stop_master(self) -> None:
-        if pid := self.master_pid():
-            os.kill(pid, signal.SIGTERM)
-            eventually(lambda: expect("the master's process", self.master_pid(), None))
-
-    def master_pid(self) -> int | None:
-        return live_pid(self.home / "pid", self.home / "barque")
-
-    def unpack_binary(self) -> None:
-        """`dist` is a binary, or a directory with the release tarball."""
-        binary = self.home / "barque"
-        binary.unlink(missing_ok=True)
-        if self.dist.is_file():
-            run("strip", "-o", binary, self.dist)
-            return
-        (name,) = [name for name in (self.dist / "SHA256SUMS").read_text().split() if name.endswith(".tar.gz")]
-        with tarfile.open(self.dist / name) as archive:
-            packaged = archive.extractfile(f"{name.removesuffix('.tar.gz')}/bin/barque")
-            if not packaged:
-                raise Failure(f"{name} has no binary")
-            binary.write_bytes(packaged.read())
-        binary.chmod(0o755)
-
     def copy_binary(self, node: Machine) -> None:
         path = "/usr/local/bin/barque"
         node.feed(self.home / "barque", f"cat >{path}.new; chmod 755 {path}.new; mv {path}.new {path}; sync")
@@ -170,12 +113,7 @@ def export(server: Machine) -> None:
 
 
 def install(storage: TwoNodes) -> None:
-    storage.stop_master()
-    shutil.rmtree(storage.home, ignore_errors=True)
-    storage.home.mkdir()
-    storage.unpack_binary()
-    place = [f"--dir={storage.home / 'etc'}", f"--data-dir={storage.home / 'data'}"]
-    storage.barque("init", "--name=master", f"--address={GATEWAY}", "--disable=ingress", "--skip-checks", *place)
+    storage.configure("init", "--name=master", "--disable=ingress")
     shutil.copy(storage.home / "etc/kubeconfig", storage.kubeconfig)
     storage.start_master()
 
