@@ -345,11 +345,19 @@ test-docker-current: ## Run the node, network, fencing and agent tests on Debian
 	$(BARQUE) dev --dir $(DOCKER_CURRENT)/cluster --fresh --hosts 1 --masters 1 --disable ingress --base-port 25443 --run \
 	  '$(BARQUE) dev exec h1 -- cargo nextest run --offline $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) --lib real_docker_tests::'
 
-test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; ARGS="--scenario node")
-	@$(call need,$(CEPH_PACKAGES) e2fsprogs mmdebstrap openssh-client postgresql-client qemu-system-x86 tcpdump xz-utils)
+test-machines: clients $(if $(DIST),,dist) ## Install and test the packages on virtual machines, as root (DIST=dir tests those already built; DIST_ARM64=dir adds arm64; ARGS="--scenario node")
+	@$(call need,e2fsprogs mmdebstrap openssh-client xz-utils)
+ifeq ($(filter arm64 --scenario=arm64,$(ARGS)),)
+	@$(call need,$(CEPH_PACKAGES) postgresql-client qemu-system-x86 tcpdump)
 	$(SUDO) sh tests/tools/postgresql-image.sh
 	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image
-	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" $(ARGS)
+endif
+ifdef DIST_ARM64
+	@$(call need,arch-test qemu-system-arm qemu-user-static)
+	$(SUDO) sh tests/tools/machines/image.sh $(MACHINES)/image-arm64 arm64
+endif
+	$(SUDO) env BARQUE_CLIENTS=$(BARQUE_CLIENTS) python3 -B tests/tools/machines/main.py $(MACHINES) "$(or $(DIST),dist)" \
+	  $(if $(DIST_ARM64),--arm64 "$(DIST_ARM64)") $(ARGS)
 
 # With CEPH_SUITE, the programs of that Debian suite come before the machine's.
 CEPH_PROGRAMS = $(if $(CEPH_SUITE),$(CEPH)-$(CEPH_SUITE)/bin,/usr/bin)

@@ -7,7 +7,7 @@ import pathlib
 import shutil
 from typing import Any
 
-from lab import KVM, TIMEOUT_SECONDS, Failure, Machine, eventually, expect, expect_in, run
+from lab import TIMEOUT_SECONDS, Failure, Machine, eventually, expect, expect_in, run
 
 Json = dict[str, Any]
 
@@ -106,7 +106,8 @@ class Cluster:
 def prepare(machine: Machine, agent_options: dict[str, object]) -> None:
     """Gives a new machine the test image, and options for the services that it will get."""
     machine.run(IMPORT_IMAGE)
-    for unit, options in {"barque": {} if KVM else EMULATED_TIMINGS, "barque-agent": agent_options}.items():
+    master_options = EMULATED_TIMINGS if machine.emulated else {}
+    for unit, options in {"barque": master_options, "barque-agent": agent_options}.items():
         if options:
             line = ",".join(f"{option}={value}" for option, value in options.items())
             machine.write(

@@ -6,6 +6,7 @@ The program runs in the lab's own network namespace, so it reaches the machines 
 import base64
 import os
 import pathlib
+import select
 import shlex
 import signal
 import socket
@@ -155,10 +156,17 @@ def serve_dns() -> None:
 class Machine:
     """One QEMU process, with a disk of its own that starts as a copy of the image."""
 
+    emulated = not KVM
+    qemu = "qemu-system-x86_64 -machine q35,sata=off,smbus=off,i8042=off " + (
+        "-accel kvm -cpu host" if KVM else "-accel tcg -cpu qemu64,-svm"
+    )
+    console = "ttyS0"
+    image_name = "image"
+
     def __init__(self, directory: pathlib.Path, number: int, cpus: int) -> None:
         self.number, self.cpus = number, cpus
         self.name, self.address = f"m{number}", f"10.78.0.{number}"
-        self.image, self.home = directory / "image", directory / self.name
+        self.image, self.home = directory / self.image_name, directory / self.name
 
     def run(self, script: str, stdin: bytes = b"", timeout: float = TIMEOUT_SECONDS) -> str:
         """Runs a shell script as root. It ends at the first command that fails."""
@@ -199,27 +207,24 @@ class Machine:
         self.power_off()
         (self.home / "disk").unlink(missing_ok=True)
 
-    def power_on(self) -> None:
+    def power_on(self, *kernel_options: str) -> None:
         if not pathlib.Path("/sys/class/net", self.name).exists():
             links = f"tuntap add {self.name} mode tap\nlink set {self.name} master {BRIDGE} up\n"
             run("ip", "-batch", "-", stdin=links.encode())
         network = f"[Match]\nName=eth0\n[Network]\nAddress={self.address}/24\nGateway={GATEWAY}\nDNS={GATEWAY}\n"
         kernel = [
-            "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 modprobe.blacklist=cfg80211,lpc_ich,pcspkr",
+            f"root=/dev/vda rw console={self.console} quiet net.ifnames=0 modprobe.blacklist=cfg80211,lpc_ich,pcspkr",
             f"systemd.hostname={self.name}",
             f"systemd.set_credential_binary=network.network.10-lab:{base64.b64encode(network.encode()).decode()}",
+            *kernel_options,
         ]
-        cpu = "-accel kvm -cpu host"
-        if not KVM:
-            # x86-64-v2, the least that the packages need. With fixed addresses, QEMU translates a program only once.
-            cpu = "-accel tcg -cpu qemu64,-svm,+ssse3,+sse4.1,+sse4.2,+popcnt,+cx16"
+        if self.emulated:
+            # With fixed addresses, QEMU translates a program only once.
             kernel.append("mitigations=off norandmaps init_on_alloc=0 cryptomgr.notests")
-        devices = f"""-nodefaults -display none -daemonize -machine q35,sata=off,smbus=off,i8042=off
-            {cpu} -smp {self.cpus} -m 2G -device virtio-rng-pci
+        devices = f"""{self.qemu} -nodefaults -display none -daemonize -smp {self.cpus} -m 2G -device virtio-rng-pci
             -netdev tap,id=lab,ifname={self.name},script=no,downscript=no
             -device virtio-net-pci,netdev=lab,romfile=,mac=02:78:00:00:00:{self.number:02x} -serial chardev:console"""
         run(
-            "qemu-system-x86_64",
             *devices.split(),
             *("-kernel", self.image / "kernel", "-initrd", self.image / "initrd", "-append", " ".join(kernel)),
             # What the guest has flushed is in the host's page cache, and so survives `power_off`.
@@ -233,8 +238,10 @@ class Machine:
         """Without warning: what the guest has not written to its disk is lost."""
         self.disconnect()
         if pid := self.pid():
-            os.kill(pid, signal.SIGKILL)
-            eventually(lambda: expect("QEMU's process", self.pid(), None))
+            # A dying process loses its command line before it releases the PID file and the tap device.
+            with os.fdopen(os.pidfd_open(pid)) as process:
+                os.kill(pid, signal.SIGKILL)
+                expect("QEMU's end", select.select([process], [], [], TIMEOUT_SECONDS)[0], [process])
 
     def reboot(self) -> None:
         before = self.boot_id()
