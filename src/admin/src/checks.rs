@@ -7,6 +7,7 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[doc(hidden)]
+#[non_exhaustive]
 pub enum Level {
     Ok,
     /// Works badly, or could not be checked.

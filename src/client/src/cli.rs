@@ -22,6 +22,7 @@ pub trait Commands: Subcommand + Debug {
 
 /// A parsed command line.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Cli<L: Commands> {
     /// The command to run.
     pub command: Invocation<L>,

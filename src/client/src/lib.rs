@@ -26,7 +26,7 @@ pub use {
 /// What the commands of `barque-machine` have in common with these.
 #[doc(hidden)]
 pub mod shared {
-    pub use crate::cmd::cluster::data;
+    pub use crate::cmd::cluster::data::{CommandError, describe, open_with, vault};
     pub use crate::cmd::release::api::seconds;
     pub use crate::cmd::{claim_backups, drill, output, remedy, restore_flags, unproven_dumps};
     pub use crate::remote::runtime;

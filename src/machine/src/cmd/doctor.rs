@@ -115,9 +115,10 @@ pub async fn run(args: DoctorArgs) -> Result<(), Box<dyn std::error::Error>> {
     }
     let report =
         doctor::examine(&args.dirs.read()?, args.role.map(Roles::from), args.address, args.server.as_deref()).await?;
-    match args.output {
-        Output::Text => out!("{report}"),
-        Output::Json => outln!("{}", serde_json::to_string_pretty(&report)?),
+    if args.output == Output::Json {
+        outln!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        out!("{report}");
     }
     report.failures().map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
 }

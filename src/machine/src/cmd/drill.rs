@@ -43,9 +43,10 @@ pub async fn run(DrillCommand { mut args, output, restore, .. }: DrillCommand) -
         text.insert_str(last_line, &dump_trial::describe(&trials));
     } else if let Some(note) = unproven_dumps::note(volumes.iter().map(|volume| (volume.claim.clone(), &volume.backup)))
     {
-        match output {
-            Output::Json => output.note(note),
-            Output::Text => text.insert_str(last_line, &format!("{note}\n")),
+        if output == Output::Json {
+            output.note(note);
+        } else {
+            text.insert_str(last_line, &format!("{note}\n"));
         }
     }
     text.insert_str(last_line, &plan.to_string());

@@ -19,9 +19,9 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cmd::server::{self, ServerArgs};
-use barque_client::shared::data::{self, CommandError};
 use barque_client::shared::output::Output;
 use barque_client::shared::remedy::quoted;
+use barque_client::shared::{self, CommandError};
 
 /// Entries that are printed at most.
 const MAX_PRINTED: usize = 100;
@@ -172,7 +172,7 @@ fn own_keys(config: &ServerConfig) -> Result<Vault, CommandError> {
     let Some(path) = &config.storage.encryption_keys else { return Ok(Vault::default()) };
     let former = path.with_extension("keys.former");
     if !former.exists() {
-        return data::vault(Some(path));
+        return shared::vault(Some(path));
     }
     let text = format!("{}\n{}", files::read_text(path)?, files::read_text(&former)?);
     let mut keys: Vec<&str> = Vec::new();
@@ -187,10 +187,10 @@ fn own_keys(config: &ServerConfig) -> Result<Vault, CommandError> {
 /// Reads the backup with the keys of the flags, or else with those that this master has.
 fn open(args: &RestoreArgs, config: &ServerConfig, seen: Option<&LastSeen>) -> Result<Objects, CommandFailure> {
     let keys = match &args.backup_keys {
-        Some(path) => data::vault(Some(path))?,
+        Some(path) => shared::vault(Some(path))?,
         None => own_keys(config)?,
     };
-    let (mut backup, mut vault) = data::open_with(&args.from, args.recovery_key.as_deref(), keys)?;
+    let (mut backup, mut vault) = shared::open_with(&args.from, args.recovery_key.as_deref(), keys)?;
     let id = backup.key_id();
     let stored = seen.zip(id.as_deref()).and_then(|(seen, id)| seen.recovery_key(id).ok()?);
     if let Some(key) = stored.filter(|_| args.recovery_key.is_none()) {
@@ -236,7 +236,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
         preview.add("volumes", false, hint);
     }
     if args.dry_run {
-        let document = json!({"backup": data::describe(backup.header()), "preview": preview});
+        let document = json!({"backup": shared::describe(backup.header()), "preview": preview});
         args.output.print(&document, format!("{preview}nothing was changed"));
         return Ok(());
     }
@@ -246,7 +246,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), CommandFailure> {
     let restored = backup.restore_in_place(&options, &plan, args.set_aside)?;
     if args.output == Output::Json {
         let document = json!({
-            "backup": data::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,
+            "backup": shared::describe(&restored.header), "clusterId": options.cluster_id, "objects": restored.objects,
             "epoch": restored.epoch, "revision": restored.revision.0, "rejoining": restored.others,
             "preview": preview,
             "setAside": restored.set_aside.map(|path| path.display().to_string()),
