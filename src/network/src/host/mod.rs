@@ -2,6 +2,7 @@
 //! condition and `barque doctor` report the same [`Problem`]s.
 
 mod firewalls;
+pub mod listeners;
 
 use std::net::IpAddr;
 

@@ -1,0 +1,238 @@
+//! Reads the listening sockets of this network namespace from `/proc`, and finds their processes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Owner, plain};
+use crate::NetworkError;
+use crate::records::Protocol;
+
+/// States in the kernel's tables: `TCP_LISTEN`, and `TCP_CLOSE`, which a UDP socket has until it connects.
+const LISTENING: &str = "0A";
+const UNCONNECTED: &str = "07";
+/// How long an unconnected UDP socket must last to count, from each port upwards. Until then it may be a
+/// client's. Resolvers choose among all unprivileged ports, and other clients get an ephemeral one.
+const UDP_MIN_AGES: [(u16, Duration); 2] = [(32_768, Duration::from_mins(1)), (1_024, Duration::from_secs(3))];
+/// How the names of Barque's processes begin.
+const PROGRAM: &str = "barque";
+/// Hexadecimal digits of a container's id.
+const CONTAINER_ID_LENGTH: usize = 64;
+
+/// A socket that waits for clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Socket {
+    pub(super) protocol: Protocol,
+    pub(super) address: IpAddr,
+    pub(super) port: u16,
+    pub(super) owner: Owner,
+    /// The id of the container in which its process runs.
+    pub(super) container: Option<String>,
+}
+
+/// A line of the kernel's tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    protocol: Protocol,
+    address: IpAddr,
+    port: u16,
+    inode: u64,
+}
+
+#[derive(Debug, Clone)]
+struct Process {
+    name: String,
+    container: Option<String>,
+    is_barque: bool,
+}
+
+/// Reads the sockets again and again. It searches the processes only for a socket that is new.
+#[derive(Debug, Default)]
+pub struct Scanner {
+    /// When each appeared; `None` for those of the first scan, whose age is unknown.
+    since: BTreeMap<Entry, Option<Instant>>,
+    /// By inode; `None` if the search found no process.
+    processes: BTreeMap<u64, Option<Process>>,
+    has_scanned: bool,
+}
+
+impl Scanner {
+    /// The TCP and UDP sockets of all processes but Barque's. Blocks.
+    ///
+    /// # Errors
+    /// When the kernel's tables cannot be read.
+    pub fn scan(&mut self) -> Result<Vec<Socket>, NetworkError> {
+        let mut entries = self.settled(read_tables()?, Instant::now());
+        let inodes: BTreeSet<u64> = entries.iter().map(|entry| entry.inode).collect();
+        self.processes.retain(|inode, _| inodes.contains(inode));
+        let new: BTreeSet<u64> = inodes.into_iter().filter(|inode| !self.processes.contains_key(inode)).collect();
+        if !new.is_empty() {
+            let mut found = find_processes(&new);
+            self.processes.extend(new.into_iter().map(|inode| (inode, found.remove(&inode))));
+            // One that was closed during the search has no process, and would pass for a stranger's.
+            let open = read_tables()?;
+            entries.retain(|entry| open.contains(entry));
+        }
+        let socket = |Entry { protocol, address, port, inode }: Entry| {
+            let (owner, container) = match self.processes.get(&inode).and_then(Option::as_ref) {
+                Some(process) if process.is_barque => return None,
+                Some(process) => (Owner::Process(process.name.clone()), process.container.clone()),
+                None => (Owner::Unknown, None),
+            };
+            Some(Socket { protocol, address, port, owner, container })
+        };
+        Ok(entries.into_iter().filter_map(socket).collect())
+    }
+
+    /// Those that have lasted long enough to be a server's.
+    fn settled(&mut self, entries: BTreeSet<Entry>, now: Instant) -> Vec<Entry> {
+        let appeared = std::mem::replace(&mut self.has_scanned, true).then_some(now);
+        let known = std::mem::take(&mut self.since);
+        self.since = entries.into_iter().map(|entry| (entry, known.get(&entry).copied().unwrap_or(appeared))).collect();
+        let is_settled = |entry: &Entry, since: Option<Instant>| {
+            let rule = UDP_MIN_AGES.iter().find(|(from, _)| entry.protocol == Protocol::Udp && entry.port >= *from);
+            rule.zip(since).is_none_or(|((_, age), since)| now >= since + *age)
+        };
+        self.since.iter().filter(|(entry, since)| is_settled(entry, **since)).map(|(entry, _)| *entry).collect()
+    }
+}
+
+fn read_tables() -> Result<BTreeSet<Entry>, NetworkError> {
+    let mut entries = BTreeSet::new();
+    for (table, protocol) in
+        [("tcp", Protocol::Tcp), ("tcp6", Protocol::Tcp), ("udp", Protocol::Udp), ("udp6", Protocol::Udp)]
+    {
+        let path = Path::new("/proc/net").join(table);
+        let file = match File::open(&path) {
+            // The kernel has no IPv6.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && table.ends_with('6') => continue,
+            opened => opened.map_err(|error| NetworkError::file(&path, error))?,
+        };
+        for line in BufReader::new(file).lines().skip(1) {
+            match parse(protocol, &line.map_err(|error| NetworkError::file(&path, error))?) {
+                Some(entry) => {
+                    entries.insert(entry);
+                }
+                // Listeners come first (the kernel's `proc_net_tcp.rst`), and a busy server has many connections.
+                None if protocol == Protocol::Tcp => break,
+                None => {}
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// `None` for a socket that has a peer.
+fn parse(protocol: Protocol, line: &str) -> Option<Entry> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+    if state != if protocol == Protocol::Tcp { LISTENING } else { UNCONNECTED } {
+        return None;
+    }
+    let (words, port) = local.split_once(':')?;
+    // The address is printed in 32-bit words of the machine's byte order.
+    let mut bytes = Vec::new();
+    for start in (0..words.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?).to_canonical(),
+    };
+    Some(Entry { protocol, address, port: u16::from_str_radix(port, 16).ok()?, inode: inode.parse().ok()? })
+}
+
+/// Processes end meanwhile, and only root may inspect all. Their sockets still count, without a name.
+fn find_processes(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Process> {
+    let listed = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut pids: Vec<u32> = listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    // A parent comes before its workers, but systemd also holds the sockets of the services that it activates.
+    pids.sort_by_key(|pid| (*pid == 1, *pid));
+    let mut found = BTreeMap::new();
+    for pid in pids {
+        for descriptor in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
+            let inode = socket_inode(&descriptor.path()).filter(|it| inodes.contains(it) && !found.contains_key(it));
+            found.extend(inode.and_then(|inode| Some((inode, describe(pid)?))));
+        }
+        if found.len() == inodes.len() {
+            break;
+        }
+    }
+    found
+}
+
+fn socket_inode(descriptor: &Path) -> Option<u64> {
+    fs::read_link(descriptor).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+}
+
+fn describe(pid: u32) -> Option<Process> {
+    let read = |file: &str| Some(String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned());
+    let name = plain(read("comm")?.trim_end());
+    let is_barque = pid == std::process::id() || name.starts_with(PROGRAM);
+    Some(Process { name, container: read("cgroup").as_deref().and_then(container_id), is_barque })
+}
+
+/// Docker names a container's cgroup `ID` or `docker-ID.scope`. The last one is the innermost.
+fn container_id(cgroups: &str) -> Option<String> {
+    cgroups.rsplit(|c: char| !c.is_ascii_hexdigit()).find(|word| word.len() == CONTAINER_ID_LENGTH).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn only_sockets_without_a_peer_are_read() {
+        for (protocol, local, state, expected) in [
+            (Protocol::Tcp, "0100007F:0050", "0A", Some("127.0.0.1 80")),
+            (Protocol::Tcp, "0100007F:0050", "01", None),
+            (Protocol::Tcp, "00000000000000000000000000000000:01BB", "0A", Some(":: 443")),
+            (Protocol::Tcp, "000000FD000000000000000001000000:01BB", "0A", Some("fd00::1 443")),
+            (Protocol::Tcp, "0000000000000000FFFF00000100000A:01BB", "0A", Some("10.0.0.1 443")),
+            (Protocol::Udp, "00000000:0035", "07", Some("0.0.0.0 53")),
+            (Protocol::Udp, "0100000A:9C40", "01", None),
+        ] {
+            let line = format!("  0: {local} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000 0 0 130 1");
+            let found = parse(protocol, &line).map(|entry| format!("{} {}", entry.address, entry.port));
+            assert_eq!(found.as_deref(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_clients_udp_socket_is_gone_before_it_counts() {
+        let (mut scanner, start) = (Scanner::default(), Instant::now());
+        let mut settled = |seconds: u64, ports: &[u16]| -> Vec<u16> {
+            let entry = |port: &u16| Entry { protocol: Protocol::Udp, address: [0; 4].into(), port: *port, inode: 1 };
+            let entries = scanner.settled(ports.iter().map(entry).collect(), start + Duration::from_secs(seconds));
+            entries.iter().map(|entry| entry.port).collect()
+        };
+        let all = [53, 5353, 40_000, 51_820];
+        assert_eq!(settled(0, &[51_820]), [51_820]);
+        assert_eq!(settled(2, &all), [53, 51_820]);
+        assert_eq!(settled(6, &all), [53, 5353, 51_820]);
+        assert_eq!(settled(62, &all), all);
+    }
+
+    #[test]
+    fn the_readers_own_sockets_are_not_foreign() {
+        let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = own.local_addr().unwrap().port();
+        assert!(read_tables().unwrap().iter().any(|entry| (entry.protocol, entry.port) == (Protocol::Tcp, port)));
+        assert!(Scanner::default().scan().unwrap().iter().all(|it| (it.protocol, it.port) != (Protocol::Tcp, port)));
+    }
+
+    #[test]
+    fn a_process_is_in_the_container_that_its_cgroup_names() {
+        let id = "ab".repeat(32);
+        for path in [format!("0::/system.slice/docker-{id}.scope\n"), format!("4:cpu:/docker/{id}\n0::/\n")] {
+            assert_eq!(container_id(&path).as_ref(), Some(&id));
+        }
+        assert_eq!(container_id("0::/system.slice/nginx.service\n"), None);
+    }
+}
