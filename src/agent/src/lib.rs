@@ -66,5 +66,5 @@ pub use barque_node::{options, renewal};
 pub use engine::namespaces::pods_with_mounted_namespaces;
 pub use error::AgentError;
 pub use identity::is_copy;
-pub use network::stored_topology;
+pub use network::{foreign_listeners, stored_topology};
 pub use options::Options;

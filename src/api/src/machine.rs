@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,8 @@ pub const UNFIT: &str = "Unfit";
 pub const DISK_LOW: &str = "DiskLow";
 /// The Node condition that is `True` while the node's DNS process cannot be restarted.
 pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
+/// The reason of the condition `NetworkUnavailable` if Pods run on Docker's network, and the agent cannot use nftables.
+pub const NO_SERVICES: &str = "DockerNetworkWithoutServices";
 /// The code of the refusal that tells a machine to run nothing, because another one is the node.
 pub const DUPLICATE: &str = "DuplicateMachine";
 
@@ -85,6 +88,18 @@ impl fmt::Display for MachineIdentity {
 /// Whether masters can probe a node's machine. Simulated nodes have none, and report no network.
 pub fn has_machine(node: &Node) -> bool {
     node.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(|it| it.type_ == "NetworkUnavailable")
+}
+
+/// Whether no Service answers at a node, as when its agent is not root.
+pub fn lacks_services(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|it| it.type_ == "NetworkUnavailable" && it.reason.as_deref() == Some(NO_SERVICES))
+}
+
+/// Whether Pods run, but only on nodes that [lack Services](lacks_services).
+pub fn all_lack_services<N: Deref<Target = Node>>(nodes: impl IntoIterator<Item = N>) -> bool {
+    let mut machines = nodes.into_iter().filter(|node| has_machine(node)).peekable();
+    machines.peek().is_some() && machines.all(|node| lacks_services(&node))
 }
 
 #[cfg(test)]

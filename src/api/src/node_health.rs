@@ -22,7 +22,8 @@ const KNOWN: [(&str, FaultKind); 8] = [
     (DUPLICATE_CONDITION, FaultKind::Duplicate),
 ];
 /// Barque's other conditions. Encryption depends on a setting, and a machine may well have no watchdog.
-const OWN: [&str; 4] = [READY, NETWORK, "PodTrafficUnencrypted", WATCHDOG_CONDITION];
+/// Unknown listeners only keep new ports off the node.
+const OWN: [&str; 5] = [READY, NETWORK, "PodTrafficUnencrypted", WATCHDOG_CONDITION, "ListenersUnknown"];
 /// Words in other programs' types that are bad when `True`. They cover the defaults of node-problem-detector.
 const BAD_WORDS: &str =
     "corrupt deadlock error fail frequent notready pressure problem readonly shutdown unavailable unhealthy unready";

@@ -6,6 +6,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::host::listeners::Owner;
+use crate::records::Protocol;
+
 /// See the module's documentation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -74,6 +77,22 @@ pub enum NetworkError {
     /// A `hostPort` cannot be forwarded.
     #[error("a container port has an invalid hostIP or hostPort")]
     HostPort,
+    /// Another program serves a `hostPort`.
+    #[error("host port {port}/{protocol} is used by {owner} on this node: stop that, or choose another port")]
+    HostPortInUse {
+        /// The node's port.
+        port: u16,
+        /// Its protocol.
+        protocol: Protocol,
+        /// Who serves it.
+        owner: Owner,
+    },
+    /// A `hostPort` may be another program's.
+    #[error("cannot tell whether the host ports are free: see the node's condition ListenersUnknown")]
+    ListenersUnknown,
+    /// This process cannot use nftables at all, as without root.
+    #[error(transparent)]
+    NoNftables(Box<NetworkError>),
     /// No leader has sent the network settings yet.
     #[error("waiting for the cluster's network settings")]
     NotConfigured,

@@ -209,7 +209,7 @@ pub fn status(stored: &Map<String, Value>, agent: &Map<String, Value>, now: Time
     }
     let mut conditions = list(stored);
     // After a downgrade, the agent would never take these back.
-    for own in [UNFIT, DISK_LOW, DNS_UNAVAILABLE] {
+    for own in [UNFIT, DISK_LOW, DNS_UNAVAILABLE, barque_network::host::listeners::CONDITION] {
         conditions.retain(|old| kind(old) != own || reported.iter().any(|new| kind(new) == own));
     }
     for mut condition in reported {

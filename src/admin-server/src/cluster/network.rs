@@ -139,7 +139,8 @@ impl Node {
     }
 
     fn uses_docker_network(&self) -> bool {
-        self.condition.is_null() || self.condition.text("reason") == "DockerNetwork"
+        self.condition.is_null()
+            || ["DockerNetwork", barque_api::machine::NO_SERVICES].contains(&self.condition.text("reason"))
     }
 
     fn runs_wireguard(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The node conditions `NetworkUnavailable` and `DNSUnavailable`. Pure.
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_api::machine::DNS_UNAVAILABLE;
+use barque_api::machine::{DNS_UNAVAILABLE, NO_SERVICES};
 use barque_network::NetworkError;
 use barque_network::host::Problem;
 use barque_network::probe::Verdict;
@@ -43,6 +43,9 @@ pub fn of(
     let (unavailable, reason, mut message) = match (synced, verdict, mode) {
         (Err(error @ NetworkError::NotConfigured), ..) => (true, "NetworkStarting", error.to_string()),
         // Such Pods run without the agent's help, as under an agent that is not root.
+        (Err(error @ NetworkError::NoNftables(_)), _, Mode::Docker) => {
+            (false, NO_SERVICES, format!("Services and DNS may not work: {error}"))
+        }
         (Err(error), _, Mode::Docker) => (false, "DockerNetwork", format!("Services and DNS may not work: {error}")),
         (Err(error @ NetworkError::NoPodCidr), ..) => (true, "NoPodCIDR", error.to_string()),
         (Err(error), ..) => (true, "NetworkSetupFailed", error.to_string()),

@@ -5,6 +5,7 @@ mod bridge;
 mod condition;
 mod encryption;
 mod failover;
+mod listeners;
 mod local_pods;
 mod sandboxes;
 mod view;
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::bridge::Filter;
+pub use self::listeners::foreign_listeners;
 use self::view::View;
 use crate::assignments::{Assignments, Views};
 use crate::engine::{self, Engine, Site};
@@ -79,6 +81,7 @@ pub struct Network {
     assigned_services: watch::Receiver<Arc<Services>>,
     local_pods: Mutex<LocalPods>,
     local_pods_changed: Notify,
+    listeners: listeners::Listeners,
     /// The assigned Services after [`LocalPods`] and [`Filter`].
     services: watch::Sender<Arc<Services>>,
     /// Shared while an attachment is deleted, when its interface is gone but its record is not.
@@ -109,6 +112,7 @@ impl Network {
         Self {
             local_pods: Mutex::new(LocalPods::open(&network_directory(&options.data_dir))),
             local_pods_changed: Notify::new(),
+            listeners: listeners::Listeners::default(),
             options,
             address,
             engine,
@@ -145,6 +149,7 @@ impl Network {
     /// condition is set, so that a new node registers with it and a restart does not
     /// change it.
     pub async fn start(self: Arc<Self>, member: Arc<Member>) {
+        self.start_listeners(&member).await;
         let reported = self.topology().peer(&self.options.node_name).map(|own| own.state);
         let monitor = PeerMonitor::open(&network_directory(&self.options.data_dir));
         self.publish_dead(&monitor);
@@ -192,7 +197,7 @@ impl Network {
     async fn open(&self) -> Result<(NodeNetwork, Mutex<Filter>), NetworkError> {
         let Self { options, engine, .. } = self;
         let cluster = self.cluster.get().ok_or(NetworkError::NotConfigured)?.clone();
-        barque_network::check().await?;
+        barque_network::check().await.map_err(|error| NetworkError::NoNftables(Box::new(error)))?;
         let docker_network = self.site.read().docker.network.clone();
         let ranges = bridge::ranges(engine, &docker_network).await.map_err(engine_error)?;
         let filter = Mutex::new(Filter::new(ranges, &options.node_name));

@@ -20,11 +20,30 @@ use crate::pods::ports::published;
 /// How often attachments are compared with the engine's sandboxes.
 const COLLECT_PERIOD: Duration = Duration::from_secs(10);
 
+fn host_ports(desired: &Desired) -> Result<Vec<HostPort>, NetworkError> {
+    let ports = published(desired.spec()).map(|(number, port)| {
+        let address = port.host_ip.as_deref().filter(|it| !it.is_empty()).map(str::parse).transpose().ok()?;
+        let protocol = Protocol::parse(port.protocol.as_deref())?;
+        Some(HostPort {
+            protocol,
+            address,
+            port: number.try_into().ok()?,
+            target: port.container_port.try_into().ok()?,
+        })
+    });
+    ports.collect::<Option<_>>().ok_or(NetworkError::HostPort)
+}
+
 impl Network {
     /// Gets ready for a new sandbox; returns whether it needs [`Self::attach`].
     pub async fn prepare(&self, desired: &Desired) -> Result<bool, NetworkError> {
         let synced = self.sync(false).await;
-        if desired.host_network() || self.mode() == Mode::Docker { Ok(false) } else { synced.map(|()| true) }
+        if desired.host_network() || self.mode() == Mode::Docker {
+            return Ok(false);
+        }
+        synced?;
+        self.check_host_ports(desired, &host_ports(desired)?)?;
+        Ok(true)
     }
 
     /// Whether NetworkPolicies are known to hold for a new sandbox. A CNI plugin may ignore them.
@@ -41,22 +60,12 @@ impl Network {
 
     /// Connects a sandbox that has just started.
     pub async fn attach(&self, desired: &Desired, sandbox: &str) -> Result<(), NetworkError> {
-        let host_ports = published(desired.spec()).map(|(number, port)| {
-            let address = port.host_ip.as_deref().filter(|it| !it.is_empty()).map(str::parse).transpose().ok()?;
-            let protocol = Protocol::parse(port.protocol.as_deref())?;
-            Some(HostPort {
-                protocol,
-                address,
-                port: number.try_into().ok()?,
-                target: port.container_port.try_into().ok()?,
-            })
-        });
         let attachment = Attachment {
             sandbox: sandbox.to_owned(),
             namespace: desired.namespace().to_owned(),
             name: desired.name().to_owned(),
             uid: desired.uid().to_owned(),
-            host_ports: host_ports.collect::<Option<_>>().ok_or(NetworkError::HostPort)?,
+            host_ports: host_ports(desired)?,
             ..Attachment::default()
         };
         // Frees the Pod's address, if the network was not open yet when its old sandbox was found dead.

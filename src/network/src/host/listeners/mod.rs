@@ -8,16 +8,20 @@
 mod report;
 mod sockets;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-pub use self::report::Report;
+pub use self::report::{CONDITION, Report};
 pub use self::sockets::{Scanner, Socket};
 use crate::records::Protocol;
 
 /// Characters of a name that are kept.
 const MAX_NAME: usize = 128;
+/// By how much an object's creation may seem to precede a listener's end that it really followed: the agent
+/// notices late, and has its own clock.
+const SLACK_SECONDS: i64 = 10;
 
 /// Who serves a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,12 +81,20 @@ pub struct Listener {
     pub ports: RangeInclusive<u16>,
     /// Who serves them.
     pub owner: Owner,
+    /// When it was found gone, in Unix seconds. See [`Report::after`].
+    pub gone_since: Option<i64>,
 }
 
 impl Listener {
     /// Whether it has a port, at whichever address.
     pub fn has(&self, (protocol, number): (Protocol, u16)) -> bool {
         self.protocol == protocol && self.ports.contains(&number)
+    }
+
+    /// Whether it keeps its ports from an object that was created at this time, in Unix seconds. One that is gone
+    /// may be restarting, so what has waited for its ports waits on. What was created since is its replacement.
+    pub fn excludes(&self, created: i64) -> bool {
+        self.gone_since.is_none_or(|gone| created < gone.saturating_sub(SLACK_SECONDS))
     }
 
     /// Whether it answers at an address of its machine. `::` counts for IPv4 too, which is Linux's
@@ -121,7 +133,7 @@ impl Container {
 /// A published port is its container's, whether `docker-proxy`, `dockerd` or nobody has a socket for it.
 /// So is a socket of a container on the host's network.
 pub fn foreign(sockets: &[Socket], containers: &[Container]) -> Vec<Listener> {
-    let mut owners = std::collections::BTreeMap::new();
+    let mut owners = BTreeMap::new();
     for socket in sockets {
         let container = containers.iter().find(|it| socket.container.as_ref() == Some(&it.id));
         let owner = container.map_or_else(|| Some(socket.owner.clone()), Container::owner);
@@ -140,7 +152,7 @@ pub fn foreign(sockets: &[Socket], containers: &[Container]) -> Vec<Listener> {
             {
                 last.ports = *last.ports.start()..=port;
             }
-            _ => all.push(Listener { protocol, address, ports: port..=port, owner }),
+            _ => all.push(Listener { protocol, address, ports: port..=port, owner, gone_since: None }),
         }
     }
     all.sort_by_key(|listener| *listener.ports.start());
@@ -201,8 +213,13 @@ mod tests {
             ("10.0.0.2", [false, false]),
             ("127.0.0.1", [false, false]),
         ] {
-            let listener =
-                Listener { protocol: Protocol::Tcp, address: ip(bound), ports: 80..=80, owner: Owner::Unknown };
+            let listener = Listener {
+                protocol: Protocol::Tcp,
+                address: ip(bound),
+                ports: 80..=80,
+                owner: Owner::Unknown,
+                gone_since: None,
+            };
             assert_eq!(["10.0.0.1", "fd00::1"].map(|it| listener.answers_at(ip(it))), expected, "{bound}");
         }
     }

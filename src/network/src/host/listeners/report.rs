@@ -1,6 +1,6 @@
 //! The Node condition by which an agent tells the leader its machine's listeners. Pure.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 
 use barque_model::k8s_openapi::api::core::v1::{Node, NodeCondition};
 
@@ -8,11 +8,15 @@ use super::{Listener, Owner};
 use crate::records::Protocol;
 
 /// Type of the condition. Its status is `True` if the agent cannot tell, as with other conditions of faults.
-const CONDITION: &str = "ListenersUnknown";
+pub const CONDITION: &str = "ListenersUnknown";
 /// Bounds the size of its message.
 const MAX_LISTENERS: usize = 128;
+/// How long a listener that is gone stays in the report: enough for a restart, or for its start after a boot.
+const GRACE_SECONDS: u64 = 60;
 // A condition's message is a released format: `tcp 0.0.0.0 80 container web-1 shop; udp :: 5000-5009 unknown`.
+// One that is gone ends in ` @` and its time.
 const SEPARATOR: &str = "; ";
+const GONE: &str = " @";
 const PROCESS: &str = "process";
 const CONTAINER: &str = "container";
 
@@ -41,26 +45,46 @@ impl Report {
                 address,
                 ports: first..=last,
                 owner: Owner::Unknown,
+                gone_since: None,
             }));
         }
         Self::Known(kept)
+    }
+
+    /// Adds the listeners of an earlier report that went a moment ago. Otherwise a restart of the program, or of
+    /// the machine, would hand its port for good to a Service that waits for it. `now` is in Unix seconds.
+    pub fn after(mut self, earlier: &Self, now: i64) -> Self {
+        let Self::Known(all) = &mut self else { return self };
+        let is_back = |old: &Listener| {
+            let ends = [*old.ports.start(), *old.ports.end()];
+            all.iter().any(|it| it.address == old.address && ends.iter().all(|end| it.has((old.protocol, *end))))
+        };
+        let is_recent = |old: &Listener| old.gone_since.is_none_or(|gone| gone.abs_diff(now) < GRACE_SECONDS);
+        let gone = earlier.listeners().iter().filter(|old| !is_back(old) && is_recent(old)).take(MAX_LISTENERS);
+        let gone: Vec<_> =
+            gone.map(|old| Listener { gone_since: old.gone_since.or(Some(now)), ..old.clone() }).collect();
+        all.extend(gone);
+        self
+    }
+
+    /// Those that are known, the present ones first.
+    pub fn listeners(&self) -> &[Listener] {
+        match self {
+            Self::Known(all) => all,
+            Self::Unknown(_) => &[],
+        }
+    }
+
+    /// From the message of a condition that lists them.
+    pub fn from_message(message: &str) -> Self {
+        Self::Known(message.split(SEPARATOR).filter_map(parse).collect())
     }
 
     /// What a node reported; `None` for older agents.
     pub fn of(node: &Node) -> Option<Self> {
         let condition = node.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == CONDITION)?;
         let message = condition.message.as_deref().unwrap_or_default();
-        Some(if condition.status == "True" {
-            Self::Unknown(message.to_owned())
-        } else {
-            Self::Known(message.split(SEPARATOR).filter_map(parse).collect())
-        })
-    }
-
-    /// The listener that has a port at one of the node's addresses.
-    pub fn listener(&self, address: IpAddr, port: (Protocol, u16)) -> Option<&Listener> {
-        let Self::Known(listeners) = self else { return None };
-        listeners.iter().find(|it| it.has(port) && it.answers_at(address))
+        Some(if condition.status == "True" { Self::Unknown(message.to_owned()) } else { Self::from_message(message) })
     }
 
     /// The condition, without its times.
@@ -80,7 +104,7 @@ impl Report {
     }
 }
 
-fn text(Listener { protocol, address, ports, owner }: &Listener) -> String {
+fn text(Listener { protocol, address, ports, owner, gone_since }: &Listener) -> String {
     let (first, last) = (ports.start(), ports.end());
     let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
     let owner = match owner {
@@ -89,10 +113,12 @@ fn text(Listener { protocol, address, ports, owner }: &Listener) -> String {
         Owner::Container { name, project: Some(project) } => format!("{CONTAINER} {name} {project}"),
         Owner::Unknown => "unknown".to_owned(),
     };
-    format!("{protocol} {address} {ports} {owner}")
+    let gone = gone_since.map(|time| format!("{GONE}{time}")).unwrap_or_default();
+    format!("{protocol} {address} {ports} {owner}{gone}")
 }
 
 fn parse(text: &str) -> Option<Listener> {
+    let (text, gone_since) = text.split_once(GONE).map_or((text, None), |(text, time)| (text, time.parse().ok()));
     let mut words = text.split(' ');
     let protocol = Protocol::parse(Some(&words.next()?.to_uppercase()))?;
     let (address, ports) = (words.next()?.parse().ok()?, words.next()?);
@@ -102,7 +128,7 @@ fn parse(text: &str) -> Option<Listener> {
         (Some(CONTAINER), Some(name)) => Owner::Container { name, project: words.next().map(super::plain) },
         _ => Owner::Unknown,
     };
-    Some(Listener { protocol, address, ports: first.parse().ok()?..=last.parse().ok()?, owner })
+    Some(Listener { protocol, address, ports: first.parse().ok()?..=last.parse().ok()?, owner, gone_since })
 }
 
 #[cfg(test)]
@@ -113,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_condition_is_read_back() {
-        let message = "tcp 0.0.0.0 22 process sshd; tcp :: 80 container web-1 shop; udp 10.0.0.1 5000-5009 unknown";
+        let message = "tcp 0.0.0.0 22 process sshd; tcp :: 80 container web-1 shop; udp 10.0.0.1 5000-5009 unknown @9";
         let known = Report::new(&message.split(SEPARATOR).filter_map(parse).collect::<Vec<_>>());
         assert_eq!(known.condition().message.as_deref(), Some(message));
         for report in [known, Report::new(&[]), Report::Unknown("denied".to_owned())] {
@@ -125,11 +151,22 @@ mod tests {
     }
 
     #[test]
+    fn a_listener_that_restarts_keeps_its_port_from_those_that_wait() {
+        let present = Report::from_message("tcp :: 80 process nginx");
+        let gone = Report::new(&[]).after(&present, 1_000);
+        assert_eq!(gone, Report::from_message("tcp :: 80 process nginx @1000"));
+        assert_eq!([900, 999].map(|created| gone.listeners()[0].excludes(created)), [true, false]);
+        assert_eq!(Report::new(&[]).after(&gone, 1_059), gone);
+        assert_eq!(Report::new(&[]).after(&gone, 1_060), Report::new(&[]));
+        assert_eq!(present.clone().after(&gone, 1_001), present);
+    }
+
+    #[test]
     fn the_report_is_bounded_and_hides_no_port() {
         let all: Vec<_> = (1..1_000).filter_map(|n| parse(&format!("tcp 0.0.0.0 {} unknown", 2 * n))).collect();
         let report = Report::new(&all);
         assert!(matches!(&report, Report::Known(kept) if kept.len() == MAX_LISTENERS + 1));
-        assert!(report.listener([10, 0, 0, 1].into(), (Protocol::Tcp, 1_998)).is_some());
+        assert!(report.listeners().iter().any(|it| it.has((Protocol::Tcp, 1_998))));
         assert_eq!(Report::new(&[parse("tcp 127.0.0.1 80 unknown").unwrap()]), Report::Known(Vec::new()));
     }
 }

@@ -19,6 +19,9 @@ const UNCONNECTED: &str = "07";
 /// How long an unconnected UDP socket must last to count, from each port upwards. Until then it may be a
 /// client's. Resolvers choose among all unprivileged ports, and other clients get an ephemeral one.
 const UDP_MIN_AGES: [(u16, Duration); 2] = [(32_768, Duration::from_mins(1)), (1_024, Duration::from_secs(3))];
+/// The kernel walks its whole hash table for each reading of the TCP sockets, which takes milliseconds. So
+/// they are read only this often while their number stays the same.
+const TCP_REFRESH_PERIOD: Duration = Duration::from_secs(15);
 /// How the names of Barque's processes begin.
 const PROGRAM: &str = "barque";
 /// Hexadecimal digits of a container's id.
@@ -59,6 +62,8 @@ pub struct Scanner {
     /// By inode; `None` if the search found no process.
     processes: BTreeMap<u64, Option<Process>>,
     has_scanned: bool,
+    /// When the TCP sockets were last read, and how many there were of each family.
+    tcp_read: Option<(Instant, [Option<u64>; 2])>,
 }
 
 impl Scanner {
@@ -67,7 +72,17 @@ impl Scanner {
     /// # Errors
     /// When the kernel's tables cannot be read.
     pub fn scan(&mut self) -> Result<Vec<Socket>, NetworkError> {
-        let mut entries = self.settled(read_tables()?, Instant::now());
+        let (now, counts) = (Instant::now(), tcp_counts());
+        let mut open = read_table(Protocol::Udp)?;
+        if counts[0].is_some()
+            && self.tcp_read.is_some_and(|(at, before)| before == counts && now < at + TCP_REFRESH_PERIOD)
+        {
+            open.extend(self.since.keys().filter(|entry| entry.protocol == Protocol::Tcp));
+        } else {
+            open.extend(read_table(Protocol::Tcp)?);
+            self.tcp_read = Some((now, counts));
+        }
+        let mut entries = self.settled(open, now);
         let inodes: BTreeSet<u64> = entries.iter().map(|entry| entry.inode).collect();
         self.processes.retain(|inode, _| inodes.contains(inode));
         let new: BTreeSet<u64> = inodes.into_iter().filter(|inode| !self.processes.contains_key(inode)).collect();
@@ -75,8 +90,8 @@ impl Scanner {
             let mut found = find_processes(&new);
             self.processes.extend(new.into_iter().map(|inode| (inode, found.remove(&inode))));
             // One that was closed during the search has no process, and would pass for a stranger's.
-            let open = read_tables()?;
-            entries.retain(|entry| open.contains(entry));
+            let (tcp, udp) = (read_table(Protocol::Tcp)?, read_table(Protocol::Udp)?);
+            entries.retain(|entry| tcp.contains(entry) || udp.contains(entry));
         }
         let socket = |Entry { protocol, address, port, inode }: Entry| {
             let (owner, container) = match self.processes.get(&inode).and_then(Option::as_ref) {
@@ -102,12 +117,18 @@ impl Scanner {
     }
 }
 
-fn read_tables() -> Result<BTreeSet<Entry>, NetworkError> {
+/// From lines such as `TCP: inuse 4 orphan 0`.
+fn tcp_counts() -> [Option<u64>; 2] {
+    ["/proc/net/sockstat", "/proc/net/sockstat6"].map(|path| {
+        let text = fs::read_to_string(path).ok()?;
+        text.lines().find(|line| line.starts_with("TCP"))?.split(' ').nth(2)?.parse().ok()
+    })
+}
+
+fn read_table(protocol: Protocol) -> Result<BTreeSet<Entry>, NetworkError> {
     let mut entries = BTreeSet::new();
-    for (table, protocol) in
-        [("tcp", Protocol::Tcp), ("tcp6", Protocol::Tcp), ("udp", Protocol::Udp), ("udp6", Protocol::Udp)]
-    {
-        let path = Path::new("/proc/net").join(table);
+    for table in [protocol.to_string(), format!("{protocol}6")] {
+        let path = Path::new("/proc/net").join(&table);
         let file = match File::open(&path) {
             // The kernel has no IPv6.
             Err(error) if error.kind() == io::ErrorKind::NotFound && table.ends_with('6') => continue,
@@ -136,7 +157,7 @@ fn parse(protocol: Protocol, line: &str) -> Option<Entry> {
     }
     let (words, port) = local.split_once(':')?;
     // The address is printed in 32-bit words of the machine's byte order.
-    let mut bytes = Vec::new();
+    let mut bytes: Vec<u8> = Vec::new();
     for start in (0..words.len()).step_by(8) {
         bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
     }
@@ -223,7 +244,7 @@ mod tests {
     fn the_readers_own_sockets_are_not_foreign() {
         let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = own.local_addr().unwrap().port();
-        assert!(read_tables().unwrap().iter().any(|entry| (entry.protocol, entry.port) == (Protocol::Tcp, port)));
+        assert!(read_table(Protocol::Tcp).unwrap().iter().any(|entry| entry.port == port));
         assert!(Scanner::default().scan().unwrap().iter().all(|it| (it.protocol, it.port) != (Protocol::Tcp, port)));
     }
 
