@@ -214,8 +214,9 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
             return None;
         }
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);
-        request.yields_to_traefik = barque_teams::review::team(picture, &record.key().object.namespace).is_some()
-            && picture.find("ingressclasses.networking.k8s.io", "", "traefik").is_some();
+        request.is_of_team = barque_teams::review::team(picture, &record.key().object.namespace).is_some();
+        request.yields_to_traefik =
+            request.is_of_team && picture.find("ingressclasses.networking.k8s.io", "", "traefik").is_some();
         let slices = self.slices.lookup(&picture.view, picture, &request.name);
         for slice in slices.iter().filter_map(|it| it.typed::<EndpointSlice>().ok()).filter(|it| gets_traffic(it)) {
             for endpoint in slice.endpoints.iter().flatten() {

@@ -8,7 +8,7 @@ use barque_runtime::{Key, Picture};
 use barque_settings::BalancerSettings;
 
 use crate::controller::{Balancer, LoadBalancers, SERVICES, is_external, oldest_first};
-use crate::model::{Cluster, Placement, Port, Request};
+use crate::model::{Cluster, Placement, Port, Request, Taken};
 use crate::node_addresses::Ports;
 use crate::plan::plan;
 
@@ -54,15 +54,17 @@ pub fn forecast(cluster: &Cluster, mut requests: Vec<Request>) -> Vec<Forecast> 
             Placement::Nodes(..) => (request.ports.iter().all(|port| request.granted.contains(port)), None),
             Placement::Virtual(holder) => (warning.is_none() && holder.addresses == request.shown, warning),
         };
-        for ((protocol, number), user) in decision.taken {
+        let mut explain = |Taken { port: (protocol, number), user, is_temporary }: Taken| {
             let first = if (1_024..20_000).contains(&number) { number } else { 8_000 + number % 1_000 };
-            let is_free = |it: &u16| tried.insert((protocol, *it)) && ports.user(request, (protocol, *it)).is_none();
+            let is_free = |it: &u16| tried.insert((protocol, *it)) && ports.is_unused(request, (protocol, *it));
             let mut taken = TakenPort::default();
             (taken.number, taken.protocol) = (number, protocol.to_string().to_uppercase());
-            (taken.holder, taken.user) = (holder(&user), user);
+            (taken.holder, taken.user, taken.is_temporary) = (holder(&user), user, is_temporary);
             taken.alternative = (first..first + MAX_ALTERNATIVES).find(is_free);
-            forecast.taken.push(taken);
-        }
+            taken
+        };
+        forecast.taken = decision.taken.into_iter().map(&mut explain).collect();
+        forecast.taken_at_some = decision.taken_at_some.into_iter().map(explain).collect();
         all.push(forecast);
     }
     all

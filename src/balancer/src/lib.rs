@@ -7,6 +7,7 @@
 mod controller;
 mod finalizer;
 mod forecast;
+mod listeners;
 mod model;
 mod node_addresses;
 mod plan;

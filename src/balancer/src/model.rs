@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
-use barque_api::machine::has_machine;
+use barque_api::machine::{has_machine, lacks_services};
 use barque_api::node_health::{FaultKind, Verdict, is_widespread};
 use barque_network::addresses::NodeAddresses;
 use barque_network::balancer::{Holder, granted_ports, withdrawn_addresses};
+use barque_network::host::listeners::Report;
 use barque_network::records::Protocol;
 use barque_network::vip::Subnets;
 use barque_settings::PoolConfig;
@@ -18,6 +19,8 @@ const POOL: &str = "barque.io/load-balancer-pool";
 const ADDRESSES: &str = "barque.io/load-balancer-ips";
 /// Label of nodes that take no load balancer traffic.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// Label of a Service that names its Compose project.
+const PROJECT: &str = "app.kubernetes.io/part-of";
 /// Key of the taint of silent nodes.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
@@ -48,13 +51,15 @@ pub struct Candidate {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) agent_port: Option<u16>,
     pub(crate) subnets: Option<Subnets>,
+    /// What other programs serve on its machine; `None` for older agents.
+    pub(crate) listeners: Option<Report>,
 }
 
 impl Candidate {
-    /// `None` for an excluded node, and for one that does not report on its network:
-    /// simulated nodes, and agents from before virtual IPs.
+    /// `None` for an excluded node, one without Services, and one that does not report on its
+    /// network: simulated nodes, and agents from before virtual IPs.
     pub fn of(node: &Node) -> Option<Self> {
-        let status = node.status.as_ref().filter(|_| has_machine(node))?;
+        let status = node.status.as_ref().filter(|_| has_machine(node) && !lacks_services(node))?;
         let verdict = Verdict::of(node);
         let partitioned = verdict.has(&[FaultKind::Partitioned]);
         let labels = node.metadata.labels.clone().unwrap_or_default();
@@ -78,6 +83,7 @@ impl Candidate {
             labels,
             agent_port: agent.and_then(|it| it.port.try_into().ok()),
             subnets: Subnets::of(node),
+            listeners: Report::of(node),
         };
         Some(candidate).filter(|it| !it.addresses.is_empty() && !it.labels.contains_key(EXCLUDED))
     }
@@ -134,10 +140,16 @@ pub struct Request {
     pub granted: Vec<Port>,
     /// It is a team's, so it does not get Traefik's ports even while Traefik's Service lacks them.
     pub yields_to_traefik: bool,
+    /// It is a team's, which must not learn what else runs on the machines.
+    pub is_of_team: bool,
+    /// The Compose project that it was converted from.
+    pub project: Option<String>,
+    /// Its creation, in Unix seconds.
+    pub created: i64,
 }
 
 impl Request {
-    /// `local`, `hosts` and `yields_to_traefik` are left for the caller to fill.
+    /// `local`, `hosts` and what concerns teams are left for the caller to fill.
     pub fn of(name: String, service: &Service) -> Self {
         let spec = service.spec.clone().unwrap_or_default();
         let annotation = |key: &str| service.metadata.annotations.as_ref()?.get(key).cloned();
@@ -156,8 +168,31 @@ impl Request {
             withdrawn: withdrawn_addresses(service),
             holder: Holder::of(service),
             yields_to_traefik: false,
+            is_of_team: false,
+            created: service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
+            project: service.metadata.labels.as_ref().and_then(|labels| labels.get(PROJECT).cloned()),
             granted: granted_ports(service).unwrap_or_default(),
         }
+    }
+
+    /// Whether nodes forward its granted ports at an address now.
+    pub fn has_address(&self, address: &IpAddr) -> bool {
+        self.shown.contains(address) || self.withdrawn.contains(address)
+    }
+}
+
+/// A port that has another user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Taken {
+    pub port: Port,
+    pub user: String,
+    /// See [`TakenPort::is_temporary`](barque_runtime::forecast::TakenPort::is_temporary).
+    pub is_temporary: bool,
+}
+
+impl Taken {
+    pub fn by(port: Port, user: String) -> Self {
+        Self { port, user, is_temporary: false }
     }
 }
 
@@ -212,12 +247,14 @@ pub type Warning = (&'static str, String);
 pub struct Decision {
     pub placement: Placement,
     pub warning: Option<Warning>,
-    /// The ports that it gets at no address, with their users.
-    pub taken: Vec<(Port, String)>,
+    /// The ports that it gets at no address.
+    pub taken: Vec<Taken>,
+    /// Those that other programs have at some of the nodes, which therefore do not serve it.
+    pub taken_at_some: Vec<Taken>,
 }
 
 impl Decision {
     pub fn pending(reason: &'static str, message: String) -> Self {
-        Self { placement: Placement::Pending, warning: Some((reason, message)), taken: Vec::new() }
+        Self { warning: Some((reason, message)), ..Self::default() }
     }
 }

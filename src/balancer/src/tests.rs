@@ -4,6 +4,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::{Object, typed};
 use barque_network::addresses::DIAL_OUT;
 use barque_network::balancer::Holder;
+use barque_network::host::listeners::Report;
 use barque_network::records::Protocol::{Tcp, Udp};
 use barque_network::vip::Subnets;
 use serde_json::{Value, json};
@@ -224,6 +225,91 @@ fn a_forecast_names_who_has_a_port_and_a_free_one() {
     let pooled = cluster(1, json!([{"name": "default", "addresses": ["10.0.0.200-10.0.0.201"]}]));
     assert!(taken(&pooled, service("a/old")).is_empty());
     assert!(forecast(&cluster(0, json!([])), vec![service("a/old")]).is_empty());
+}
+
+fn listening(message: &str) -> Option<Report> {
+    let condition = json!({"type": "ListenersUnknown", "status": "False", "message": message});
+    Report::of(&typed::from_value(json!({"metadata": {}, "status": {"conditions": [condition]}})).unwrap())
+}
+
+fn served_at(last: u8) -> Request {
+    Request { shown: vec![[10, 0, 0, last].into()], granted: vec![(Tcp, 80)], ..service("a") }
+}
+
+#[test]
+fn a_program_keeps_its_port_unless_the_service_was_first() {
+    let mut cluster = cluster(2, json!([]));
+    let joined = "[10.0.0.1]; Port 80/TCP is used by the process nginx on node n2";
+    for (listeners, request, expected) in [
+        ("tcp 0.0.0.0 80 process nginx", service("a"), joined),
+        ("tcp :: 80 process nginx", served_at(1), joined),
+        ("tcp 0.0.0.0 80 process nginx", served_at(2), "[10.0.0.1, 10.0.0.2]; ok"),
+        ("tcp 10.9.9.9 80 process nginx; udp :: 80 unknown", served_at(1), "[10.0.0.1, 10.0.0.2]; ok"),
+        (
+            "tcp 0.0.0.0 80 process nginx",
+            Request { is_of_team: true, ..service("a") },
+            "[10.0.0.1]; Port 80/TCP is used by another program on",
+        ),
+        ("tcp :: 80 process nginx @1000", served_at(1), joined),
+        ("tcp :: 80 process nginx @1000", Request { created: 1_000, ..service("a") }, "[10.0.0.1, 10.0.0.2]; ok"),
+        (
+            "tcp :: 80 container web shop @1000",
+            Request { project: Some("shop".into()), ..service("a") },
+            "[10.0.0.1, 10.0.0.2]; ok",
+        ),
+        // An added port costs the node nothing that it has.
+        (
+            "tcp 0.0.0.0 81 process nginx",
+            Request { ports: vec![(Tcp, 80), (Tcp, 81)], ..served_at(2) },
+            "[10.0.0.1, 10.0.0.2]; Port 81/TCP",
+        ),
+        ("tcp 0.0.0.0 81 process nginx", Request { ports: vec![(Tcp, 81)], ..served_at(2) }, "[10.0.0.1]; Port 81/TCP"),
+        ("tcp 0.0.0.0 80 process nginx", hosted(served_at(2), "n1", true), "[10.0.0.1] and [10.0.0.2]; ok"),
+        ("tcp 0.0.0.0 80 process nginx", hosted(served_at(1), "n2", true), "pending; Port 80/TCP"),
+    ] {
+        cluster.nodes[1].listeners = listening(listeners);
+        check(&cluster, &[(request, expected)]);
+    }
+    cluster.nodes[1].listeners = Some(Report::Unknown(String::new()));
+    check(&cluster, &[(served_at(1), "[10.0.0.1]; Port 80/TCP")]);
+    check(&cluster, &[(served_at(2), "[10.0.0.1, 10.0.0.2]; ok")]);
+}
+
+#[test]
+fn a_service_that_was_first_outlasts_its_nodes_absence() {
+    let mut cluster = cluster(2, json!([]));
+    (cluster.nodes[0].ready, cluster.nodes[0].listeners) = (false, listening("tcp :: 80 process nginx"));
+    check(&cluster, &[(served_at(1), "[10.0.0.2] and [10.0.0.1]; ok")]);
+    cluster.nodes[1].listeners = listening("tcp :: 80 process caddy");
+    check(&cluster, &[(served_at(1), "[10.0.0.1]; Port 80/TCP is used by the process caddy")]);
+}
+
+#[test]
+fn a_forecast_waits_only_for_the_project_that_a_service_replaces() {
+    let mut cluster = cluster(1, json!([]));
+    cluster.nodes[0].listeners = listening("tcp :: 80 container web-1 my_shop; tcp :: 8080 process java");
+    for (project, is_temporary) in [("my-shop", true), ("blog", false)] {
+        let all = forecast(&cluster, vec![Request { project: Some(project.to_owned()), ..service("a/web") }]);
+        let taken = &all[0].taken[0];
+        assert_eq!((taken.is_temporary, taken.alternative, &taken.holder), (is_temporary, Some(8081), &None));
+    }
+    cluster.nodes.push(Candidate {
+        listeners: None,
+        addresses: vec![[10, 0, 0, 2].into()],
+        ..cluster.nodes[0].clone()
+    });
+    let all = forecast(&cluster, vec![service("a/web")]);
+    assert_eq!((all[0].taken.len(), all[0].taken_at_some.len()), (0, 1));
+}
+
+#[test]
+fn a_dual_stack_service_lists_both_addresses_of_a_node_or_neither() {
+    let mut cluster = cluster(1, json!([]));
+    cluster.nodes[0].addresses.push("fd00::1".parse().unwrap());
+    let dual = || Request { families: vec![true, false], ..service("a") };
+    check(&cluster, &[(dual(), "[10.0.0.1, fd00::1]; ok")]);
+    cluster.nodes[0].listeners = listening("tcp 0.0.0.0 80 process nginx");
+    check(&cluster, &[(dual(), "pending; Port 80/TCP")]);
 }
 
 #[test]

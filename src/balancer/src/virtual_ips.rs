@@ -36,7 +36,7 @@ impl<'a> Pools<'a> {
             Err(problem) => (self.present(request), Some(("AllocationFailed", problem))),
         };
         let Some((pool, addresses)) = found else {
-            return Decision { placement: Placement::Pending, warning, taken: Vec::new() };
+            return Decision { warning, ..Decision::default() };
         };
         let present = request.holder.as_ref();
         let chosen = self.choose(request, pool, &addresses);
@@ -44,14 +44,14 @@ impl<'a> Pools<'a> {
             warning = Some(("NoNodes", format!("No ready node can hold addresses of the pool {:?}", pool.name)));
         }
         let Some(node) = chosen.or(present.map(|it| it.node.as_str())) else {
-            return Decision { placement: Placement::Pending, warning, taken: Vec::new() };
+            return Decision { warning, ..Decision::default() };
         };
         self.owners.extend(addresses.iter().map(|address| (*address, request.name.as_str())));
         let holder = present.filter(|it| it.node == node && it.addresses == addresses).cloned().unwrap_or_else(|| {
             *self.load.entry(node).or_default() += 1;
             Holder { addresses, node: node.to_owned(), epoch: self.cluster.revision }
         });
-        Decision { placement: Placement::Virtual(holder), warning, taken: Vec::new() }
+        Decision { placement: Placement::Virtual(holder), warning, ..Decision::default() }
     }
 
     /// Who else uses an address.

@@ -23,6 +23,8 @@ pub struct Forecast {
     pub is_served: bool,
     /// The ports that it does not get.
     pub taken: Vec<TakenPort>,
+    /// The ports for which some nodes do not serve it, because other programs there have them.
+    pub taken_at_some: Vec<TakenPort>,
     /// Why it gets no address, or not the requested one, unless a taken port is the reason.
     pub problem: Option<String>,
 }
@@ -39,6 +41,8 @@ pub struct TakenPort {
     pub user: String,
     /// The user, if it is an object.
     pub holder: Option<Key>,
+    /// The user is the Compose project that the Service replaces, has just stopped, or is not known yet.
+    pub is_temporary: bool,
     /// A port that neither the cluster nor a Service uses.
     pub alternative: Option<u16>,
 }

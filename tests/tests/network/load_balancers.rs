@@ -66,6 +66,31 @@ fn spare(hosts: &Hosts, last: u8) -> IpAddr {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_port_stays_with_whoever_had_it_first() {
+    let Some(hosts) = Hosts::launch(Plan::new(&[MasterAndNode, Node, Outside])).await else { return };
+    let _pods = Echo::pods(&hosts, [pod("a", "h2")]).await;
+    hosts.kubectl("h1").ok("label pod a app=web").await;
+    let outside = Echo::on_host(&hosts, "h3");
+    let nodes = ["h1", "h2"].map(|host| IpAddr::from(hosts.ipv4(host)));
+    balancer(&hosts, "first", 81, json!({})).await;
+    shows(&hosts, "first", &nodes).await;
+
+    let site = Echo::on_host(&hosts, "h2");
+    until(&hosts, "h1", "kubectl get node h2 -o json | grep -F 'tcp :: 80-82'").await;
+    balancer(&hosts, "second", 82, json!({})).await;
+    warns(&hosts, "second", "on node h2").await;
+    shows(&hosts, "second", &nodes[..1]).await;
+    outside.reaches(nodes[0], 82, &["a"]).await;
+    outside.reaches(nodes[1], 82, &["h2"]).await;
+    shows(&hosts, "first", &nodes).await;
+    outside.reaches(nodes[1], 81, &["a"]).await;
+
+    drop(site);
+    shows(&hosts, "second", &nodes).await;
+    outside.reaches(nodes[1], 82, &["a"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn services_are_served_at_node_addresses_unless_they_clash_or_are_anothers() {
     let Some(hosts) = Hosts::launch(Plan::new(&[MasterAndNode, Node, Outside])).await else { return };
     let kubectl = hosts.kubectl("h1");

@@ -26,6 +26,9 @@ impl Pipeline {
             let mut warnings = Vec::from_iter(configuration::left_behind(&stage.base, snapshot, key));
             if let Some(record) = snapshot.get(key) {
                 warnings.extend(k3s::warnings(snapshot, record));
+                if ports::is_balanced(record) {
+                    warnings.extend(ports::without_services(snapshot, record.object()));
+                }
                 // Admission saw only the objects before this one.
                 if ROUTES.contains(&&*key.resource) {
                     warnings.extend((*addon).as_ref().and_then(|addon| addon.warning(record.object())));
@@ -50,6 +53,10 @@ impl Pipeline {
                     } else {
                         warnings.push(ports::describe(snapshot, port, is_visible));
                     }
+                }
+                for port in &forecast.taken_at_some {
+                    let used = ports::describe(snapshot, port, is_visible);
+                    warnings.push(format!("{used}, so only other nodes serve it until that port is free"));
                 }
                 warnings.extend(forecast.problem.clone());
                 if !refused.is_empty() {

@@ -530,6 +530,17 @@ pub const CHANGES: &[Change] = &[
         remedy: Sentence::text("to end the wait after a repair, restart the workload"),
     },
     Change {
+        code: "PortsOfOtherPrograms",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "A load balancer or a host port no longer takes a port that another program on the node serves. \
+                 Those that have such a port keep it.",
+        ),
+        remedy: Sentence::new("`{}` names the programs that share a port with a Service", &["barque cluster status"]),
+    },
+    Change {
         code: "EmptySuccessors",
         from: UP_TO_0_5,
         when: |_| true,

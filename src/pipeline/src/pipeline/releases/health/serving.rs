@@ -141,7 +141,11 @@ impl Scope<'_> {
             _ if !ports::is_balanced(service) => return Vec::new(),
             Some(forecast) => forecast,
             None if has_address(service.object()) => return Vec::new(),
-            None => return vec![Flaw::Warning("it has no address, and Barque assigns it none".to_owned())],
+            None => {
+                let why = ports::without_services(self.snapshot, service.object());
+                let why = why.unwrap_or_else(|| "it has no address, and Barque assigns it none".to_owned());
+                return vec![Flaw::Warning(why)];
+            }
         };
         let mut flaws = Vec::new();
         for port in &forecast.taken {

@@ -77,6 +77,14 @@ fn a_load_balancer_is_awaited_only_where_barque_serves_it() {
     scene().forecast("ns", "web", true, vec![]).check("serves");
     let taken = scene().forecast("ns", "web", false, vec![port_80_of("blog", "web")]);
     taken.check("fails: port 80/TCP is used by another namespace");
+    let mut original = port_80_of("blog", "web");
+    (original.holder, original.is_temporary) = (None, true);
+    scene().forecast("ns", "web", false, vec![original]).check("waits: port 80/TCP is used by");
+    let conditions =
+        json!([{"type": "NetworkUnavailable", "status": "False", "reason": barque_api::machine::NO_SERVICES}]);
+    Scene::service(json!({"type": "LoadBalancer", "ports": [{"port": 80, "protocol": "TCP"}]}))
+        .with("nodes", "/n", json!({"status": {"conditions": conditions}}))
+        .check("warns: web: it gets no address, because the agents lack root or nftables; reach it with `kubectl -n ns port-forward service/web 8080:80`");
     let external = Scene::service(json!({"type": "LoadBalancer", "externalIPs": ["192.0.2.1"]}));
     external.forecast("ns", "web", false, vec![port_80_of("blog", "web")]).check("serves");
 }
