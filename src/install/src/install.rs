@@ -105,6 +105,9 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
         if needs_wireguard {
             doctor::require_wireguard(&mut report).await;
         }
+        if request.invitation.is_none() && request.networks.ingress.enabled == Some(false) {
+            report.findings.retain(|it| it.check != doctor::ingress::CHECK);
+        }
         if let Some(vip) = request.networks.vip.filter(|_| new_master && backup.is_none()) {
             doctor::require_unused(&mut report, vip).await;
         }

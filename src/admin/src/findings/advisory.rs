@@ -27,6 +27,8 @@ impl Health {
         for finding in &mut self.findings {
             let code = finding.code.as_str();
             finding.advisory = match finding.severity {
+                // A machine may be shared on purpose.
+                Severity::Info | Severity::Warning if ["PortInUse", "PortShadowed"].contains(&code) => true,
                 Severity::Info => HINTS.contains(&code),
                 Severity::Warning if ["MasterCpuShort", "VolumeCopyUndecided"].contains(&code) => true,
                 Severity::Warning if LATER_WARNINGS.contains(&code) => generation < LATER_GENERATION,

@@ -3,6 +3,7 @@
 mod capacity;
 mod engine;
 mod host;
+pub(crate) mod ingress;
 mod machine;
 mod peers;
 pub(crate) mod ports;
@@ -113,6 +114,12 @@ pub(crate) async fn before_install(target: &Target) -> Report {
             findings.push(machine::tunnel_port());
         }
         findings.push(machine::space(&node.data_dir));
+        if let Some(socket) = &node.docker_socket {
+            let address =
+                target.address.as_ref().and_then(|it| it.parse().ok()).filter(|it| Some(*it) != target.external);
+            findings
+                .extend(ingress::check(socket, address, barque_agent::stored_topology(&node.data_dir).is_some()).await);
+        }
     }
     if let Some(master) = &target.master {
         findings.extend([machine::space(&master.data_dir), machine::fsync(&master.data_dir)]);
@@ -231,6 +238,9 @@ pub async fn examine(
         node: installed.node.as_ref().map(NodeTarget::of).or_else(|| roles.node.then(new_node)),
     };
     let mut report = before_install(&target).await;
+    if installed.master.as_ref().is_some_and(|it| !it.ingress.is_enabled(it.defaults)) {
+        report.findings.retain(|it| it.check != ingress::CHECK);
+    }
     report.findings.extend(duplicate(installed));
     let is_witness = installed.master.as_ref().is_some_and(|it| it.role() == MemberRole::Witness);
     let witness = installed.master.as_ref().filter(|_| is_witness).map(|it| &it.tls.certificate);

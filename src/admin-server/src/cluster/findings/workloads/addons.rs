@@ -5,9 +5,11 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_config::{ServerConfig, switched_off};
 use barque_network::records;
+use barque_runtime::ingress::Addon;
 use barque_store::{Record, Snapshot};
 
 use super::cause::GRACE;
+use super::ports::{self, Clash};
 use super::shortfall::{DEPLOYMENTS, created_at, has_lasted};
 use crate::cluster::findings::conditions;
 
@@ -45,7 +47,7 @@ pub fn finding(problem: &str, remedy: &str, severity: Severity) -> Finding {
 }
 
 /// What is wrong with it apart from its replicas.
-pub fn check(snapshot: &Snapshot, addons: Addons, now: Timestamp) -> Option<Finding> {
+pub fn check(snapshot: &Snapshot, addons: Addons, clashes: &[Clash], now: Timestamp) -> Option<Finding> {
     // It is installed when the first node joins.
     if !addons.ingress || !snapshot.list("nodes", None).any(|it| has_lasted(now, created_at(it), GRACE)) {
         return None;
@@ -63,6 +65,21 @@ pub fn check(snapshot: &Snapshot, addons: Addons, now: Timestamp) -> Option<Find
         && has_lasted(now, created_at(service), GRACE)
         && deployment.field(&["status", "readyReplicas"]).is_some_and(|ready| ready != 0)
         && nodes.any(|node| conditions::has(&node, records::CONDITION, "False"));
+    if !lacks_address {
+        return None;
+    }
+    // Its ports may be another's on purpose. That harms nobody until a route needs the add-on.
+    let is_needed = Addon::of(snapshot).is_none_or(|addon| !addon.routes().is_empty());
+    if let Some(clash) = clashes.iter().find(|it| it.service == service.key().object) {
+        let problem = format!("has no address, so no Ingress is served: {}", clash.describe());
+        return is_needed.then(|| finding(&problem, ports::FREE_IT, Severity::Critical));
+    }
+    if let Some(other) = ports::web_server(snapshot) {
+        let problem = format!("has no address: Service {other} uses TCP port 80 or 443");
+        let remedy = "to use Ingresses, give that Service an Ingress in place of those ports";
+        let found = finding(&problem, remedy, Severity::Critical);
+        return Some(if is_needed { found } else { found.coded("PortInUse", Severity::Info) });
+    }
     let remedy = "see `kubectl -n kube-system describe service traefik`";
-    lacks_address.then(|| finding("has no address", remedy, Severity::Critical))
+    Some(finding("has no address", remedy, Severity::Critical))
 }

@@ -9,6 +9,7 @@ mod config;
 mod cron_jobs;
 mod diagnosis;
 mod pending;
+mod ports;
 mod routes;
 mod shortfall;
 #[cfg(test)]
@@ -63,7 +64,8 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
     short.sort_by_key(|&(workload, _)| (!workload.is_down(), &workload.record.key().object));
     let (mut impacts, mut applications) =
         (BTreeMap::<usize, Vec<(&Workload<'_>, Option<Timestamp>)>>::new(), Vec::new());
-    let mut addon = addons::check(snapshot, expected, now);
+    let clashes = ports::clashes(snapshot, expected.load_balancers);
+    let mut addon = addons::check(snapshot, expected, &clashes, now);
     for (workload, cause) in short {
         let severity = if workload.is_down() { Severity::Critical } else { Severity::Warning };
         let problem = format!("{}: {}", workload.describe(), cause.detail);
@@ -103,6 +105,7 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
             applications.push((namespace, finding));
         }
     }
+    health.findings.extend(ports::findings(&clashes));
     health.applications.extend(fair_share(applications, MAX_APPLICATIONS, |count| {
         let remedy = "see `kubectl get deployments,statefulsets,daemonsets -A`";
         Finding::new(Area::Workloads, format!("{count} more workloads lack replicas"), remedy)

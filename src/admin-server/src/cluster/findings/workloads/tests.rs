@@ -297,6 +297,39 @@ fn the_ingress_addon_must_exist_run_and_have_an_address() {
 }
 
 #[test]
+fn a_shared_machine_is_advisory_until_an_ingress_needs_its_port() {
+    let mut cluster = Cluster(Snapshot::default(), Addons { ingress: true, load_balancers: true });
+    let conditions = json!([{"type": "Ready", "status": "True"}, {"type": "NetworkUnavailable", "status": "False"},
+        {"type": "ListenersUnknown", "status": "False", "message": "tcp 0.0.0.0 80 process nginx; tcp :: 80 process nginx"}]);
+    let addresses = json!([{"type": "InternalIP", "address": "10.0.0.1"}]);
+    cluster.put("nodes", "a", json!({"status": {"conditions": conditions, "addresses": addresses}}));
+    let addon = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "barque"}},
+        "spec": {"replicas": 1, "selector": {}, "template": {"spec": {"containers": [{"name": "traefik"}]}}},
+        "status": {"replicas": 1, "readyReplicas": 1}});
+    cluster.put("deployments.apps", "kube-system/traefik", addon);
+    let mut service = json!({"spec": {"type": "LoadBalancer", "ports": [{"port": 80, "protocol": "TCP"}]}});
+    cluster.put("services", "kube-system/traefik", service.clone());
+    let advisory = |cluster: &Cluster, codes: &str| {
+        let mut health = cluster.check(30, codes);
+        health.mark_advisory(6);
+        assert!(health.findings[0].advisory);
+        health.findings.remove(0).problem
+    };
+    assert_eq!(
+        advisory(&cluster, "PortInUse|"),
+        "Service kube-system/traefik leaves port 80/TCP to the process nginx on node a"
+    );
+    cluster.put("ingresses.networking.k8s.io", "shop/site", json!({}));
+    assert!(cluster.check(30, "AddonFailing PortInUse|").findings[0].problem.contains("the process nginx on node a"));
+    let granted = json!({"type": "barque.io/LoadBalancer", "status": "True", "reason": "NodeAddresses", "message": "",
+        "lastTransitionTime": START});
+    let ingress = json!([{"ip": "10.0.0.1", "ports": service["spec"]["ports"]}]);
+    service["status"] = json!({"conditions": [granted], "loadBalancer": {"ingress": ingress}});
+    cluster.put("services", "kube-system/traefik", service);
+    assert!(advisory(&cluster, "PortShadowed|").contains("takes the clients of port 80/TCP"));
+}
+
+#[test]
 fn an_ingress_counts_as_refused_only_once_its_guard_exists() {
     let (mut cluster, ingresses) = (Cluster::new(), "ingresses.networking.k8s.io");
     let pod = json!({"containers": [{"name": "c", "env": [{"name": "BARQUE_STRICT"}]}]});
