@@ -1,6 +1,7 @@
 //! How applications of a development cluster are reached from this machine.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
 use barque_config::{MasterOverlay, PoolConfig};
 use barque_process::outln;
@@ -23,6 +24,14 @@ pub enum Exposure {
         /// A node's address, unless Traefik gets a virtual IP.
         address: Option<IpAddr>,
     },
+}
+
+/// Whether a program on this machine has a port of Traefik, which then gets no address.
+fn has_web_server(address: Option<IpAddr>) -> bool {
+    let is_taken = |address: IpAddr, port: u16| {
+        TcpListener::bind((address, port)).is_err_and(|it| it.kind() == ErrorKind::AddrInUse)
+    };
+    address.is_some_and(|address| is_taken(address, 80) || is_taken(address, 443))
 }
 
 impl Exposure {
@@ -56,7 +65,9 @@ impl Exposure {
             Self::Nothing
         } else if !has_services || !balancers.is_enabled(defaults) {
             Self::PortForward
-        } else if ingress.is_enabled(defaults) {
+        } else if ingress.is_enabled(defaults)
+            && !(hosts.is_empty() && balancers.pools.is_empty() && has_web_server(bridge))
+        {
             Self::Ingress { image: ingress.image().to_owned(), address: node.filter(|_| balancers.pools.is_empty()) }
         } else {
             Self::LoadBalancer

@@ -1,15 +1,23 @@
 //! `barque ps`.
 
+use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{Phase, RevisionId};
+use barque_api::k8s_openapi::api::core::v1::Node;
+use barque_api::machine::all_lack_services;
 use barque_api::manifest::PINNED;
 use barque_api::names::image_tag;
 use barque_process::{errln, out};
 use clap::Args;
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, list, selects, text, title};
 use crate::cmd::output::{Output, table};
+use crate::cmd::remedy::Remedy;
+
+/// The nodes that are asked whether they have Services.
+const SAMPLED_NODES: usize = 20;
 
 /// Arguments of `barque ps`.
 #[derive(Debug, Args)]
@@ -63,13 +71,23 @@ fn workload(object: &Value, pods: &[Value], release: &Release, output: Output) -
     })
 }
 
-fn addresses(object: &Value) -> Value {
+/// Whether the load balancer has refused a Service one of its ports.
+fn is_refused(service: &Value, port: &Value) -> bool {
+    let mut listed = list(service, "/status/loadBalancer/ingress/0/ports").iter();
+    listed.any(|it| it["port"] == port["port"] && it["protocol"] == port["protocol"] && !it["error"].is_null())
+}
+
+/// Outside, only addresses that answer. Node ports need nodes that have Services.
+fn addresses(object: &Value, has_services: bool) -> Value {
     let name = text(object, "/metadata/name");
     let balancers = list(object, "/status/loadBalancer/ingress").iter();
     let balancers: Vec<&str> = balancers.filter_map(|it| it["ip"].as_str().or(it["hostname"].as_str())).collect();
+    let bracketed = |host: &str| if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let (mut inside, mut outside) = (Vec::new(), Vec::new());
     for rule in list(object, "/spec/rules") {
-        let host = rule["host"].as_str().or(balancers.first().copied()).unwrap_or("ANY-NODE");
+        // Until an Ingress has an address, its host name leads to whatever else is on port 80.
+        let Some(address) = balancers.first().copied() else { break };
+        let host = rule["host"].as_str().map_or_else(|| bracketed(address), str::to_owned);
         let has_tls = list(object, "/spec/tls").iter().any(|tls| list(tls, "/hosts").contains(&rule["host"]));
         let scheme = if has_tls { "https" } else { "http" };
         outside.extend(list(rule, "/http/paths").iter().map(|it| format!("{scheme}://{host}{}", text(it, "/path"))));
@@ -81,15 +99,61 @@ fn addresses(object: &Value) -> Value {
             format!("/{}", text(port, "/protocol").to_lowercase())
         };
         inside.push(format!("{name}:{}{protocol}", port["port"]));
-        let hosts =
-            balancers.iter().map(|host| if host.contains(':') { format!("[{host}]") } else { (*host).to_owned() });
-        outside.extend(hosts.map(|host| format!("{host}:{}{protocol}", port["port"])));
-        if balancers.is_empty() {
+        if !balancers.is_empty() && !is_refused(object, port) {
+            outside.extend(balancers.iter().map(|host| format!("{}:{}{protocol}", bracketed(host), port["port"])));
+        } else if has_services {
             outside.extend(port["nodePort"].as_u64().map(|port| format!("ANY-NODE:{port}{protocol}")));
         }
     }
     inside.extend((object["kind"] == "Service" && inside.is_empty()).then(|| name.to_owned()));
     json!({"name": title(object), "inside": joined(inside), "outside": joined(outside)})
+}
+
+/// Whether a Service or an Ingress asks for access from outside, and has not got all of it.
+fn is_unserved(object: &Value, has_services: bool) -> bool {
+    let lacks_address = list(object, "/status/loadBalancer/ingress").is_empty();
+    match text(object, "/spec/type") {
+        "LoadBalancer" => lacks_address || list(object, "/spec/ports").iter().any(|port| is_refused(object, port)),
+        "NodePort" => !has_services,
+        _ => object["kind"] == "Ingress" && lacks_address,
+    }
+}
+
+/// Says how to reach what [`is_unserved`], or where to read why not.
+fn advice(object: &Value, has_services: bool) -> String {
+    let (namespace, name) = (text(object, "/metadata/namespace"), title(object));
+    let tcp = list(object, "/spec/ports").iter().find(|it| it["protocol"] == "TCP").and_then(|it| it["port"].as_u64());
+    match tcp {
+        Some(port) if !has_services => {
+            // Only root can listen on a low port.
+            let ports = format!("{}:{port}", if port < 1_024 { port + 8_000 } else { port });
+            let forward = Remedy::new("kubectl -n {} port-forward {} {}", &[namespace, &name, &ports]);
+            format!("{name} has no address, because the agents lack root or nftables; reach it with `{forward}`")
+        }
+        _ if !has_services => format!("{name} has no address, because the agents lack root or nftables"),
+        _ if object["kind"] == "Ingress" => {
+            format!(
+                "{name} has no address from an ingress controller; see `{}`",
+                Remedy::new("barque cluster status", &[])
+            )
+        }
+        _ => {
+            let describe = Remedy::new("kubectl -n {} describe {}", &[namespace, &name]);
+            format!("{name} lacks an address for some of its ports; see `{describe}`")
+        }
+    }
+}
+
+/// Whether Services answer at any node. A user who may not list nodes is on a cluster with an administrator,
+/// and is told of the node ports.
+async fn has_services(remote: &Remote) -> Result<bool, RemoteError> {
+    let listed = match remote.json(Method::GET, &format!("/api/v1/nodes?limit={SAMPLED_NODES}"), None).await {
+        Err(RemoteError::Refused { code: 403, .. }) => return Ok(true),
+        listed => listed?,
+    };
+    let nodes: Vec<Node> =
+        list(&listed, "/items").iter().filter_map(|it| serde_json::from_value(it.clone()).ok()).collect();
+    Ok(!all_lack_services(&nodes))
 }
 
 fn columns(rows: &[Value], fields: &[&str]) -> String {
@@ -112,7 +176,12 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
     let routes = release.objects(&["services", "ingresses.networking.k8s.io"]).await?;
     // Such a Service only gives another one its address.
     let is_used_by_name = |route: &&Value| route["metadata"]["annotations"][barque_api::compose::ALL_PORTS].is_null();
-    let routes: Vec<Value> = routes.iter().flatten().filter(is_used_by_name).map(addresses).collect();
+    let routes: Vec<&Value> = routes.iter().flatten().filter(is_used_by_name).collect();
+    let is_served = !routes.iter().any(|route| is_unserved(route, false)) || has_services(&release.remote).await?;
+    for route in routes.iter().filter(|route| is_unserved(route, is_served)) {
+        errln!("Note: {}.", advice(route, is_served));
+    }
+    let routes: Vec<Value> = routes.into_iter().map(|route| addresses(route, is_served)).collect();
     let RevisionId { namespace, name, revision } = &release.head.id;
     if release.head.phase == Phase::Failed {
         errln!("Warning: revision {revision} has failed: {}", release.head.message.replace(char::is_control, " "));
@@ -133,6 +202,24 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_that_does_not_answer_is_not_shown() {
+        let ports = json!([{"port": 80, "protocol": "TCP", "nodePort": 30_080}, {"port": 81, "protocol": "TCP"}]);
+        let mut service = json!({"kind": "Service", "spec": {"type": "LoadBalancer", "ports": ports}});
+        assert_eq!(addresses(&service, true)["outside"], "ANY-NODE:30080");
+        assert_eq!(addresses(&service, false)["outside"], "-");
+        let ports = json!([{"port": 80, "protocol": "TCP"}, {"port": 81, "protocol": "TCP", "error": "in use"}]);
+        service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.1", "ports": ports}]}});
+        assert_eq!(addresses(&service, true)["outside"], "10.0.0.1:80");
+        assert!(is_unserved(&service, true));
+
+        let rule = json!({"host": "shop.test", "http": {"paths": [{"path": "/"}]}});
+        let mut ingress = json!({"kind": "Ingress", "spec": {"rules": [rule]}});
+        assert_eq!(addresses(&ingress, true)["outside"], "-");
+        ingress["status"] = service["status"].clone();
+        assert_eq!(addresses(&ingress, true)["outside"], "http://shop.test/");
+    }
 
     #[test]
     fn only_a_table_hides_a_digest_and_only_that_of_a_pin() {
