@@ -28,6 +28,7 @@ nodes: {mountNamespaces: true}
 releases: {strict: true}
 teams: {wildcardsOwnNames: true}
 traefik: {strict: true}
+ports: {allAddresses: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

@@ -25,6 +25,7 @@ use crate::images::ImagesConfig;
 use crate::leadership::LeadershipConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
+use crate::ports::PortsConfig;
 use crate::releases::ReleasesConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::teams::TeamsConfig;
@@ -113,6 +114,8 @@ pub(crate) struct MasterFile {
     pub teams: TeamsConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub traefik: TraefikConfig,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ports: PortsConfig,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

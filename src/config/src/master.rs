@@ -12,6 +12,7 @@ use crate::file::{self, Failover, MasterFile, Volumes};
 use crate::images::ImagesConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
+use crate::ports::PortsConfig;
 use crate::releases::ReleasesConfig;
 use crate::server::ServerConfig;
 use crate::teams::TeamsConfig;
@@ -44,6 +45,8 @@ pub struct MasterConfig {
     pub teams: TeamsConfig,
     /// What the ingress add-on serves and refuses.
     pub traefik: TraefikConfig,
+    /// Where nodes serve published ports.
+    pub ports: PortsConfig,
 }
 
 impl MasterConfig {
@@ -102,6 +105,7 @@ impl From<ServerConfig> for MasterConfig {
             releases: ReleasesConfig::default(),
             teams: TeamsConfig::default(),
             traefik: TraefikConfig::default(),
+            ports: PortsConfig::default(),
         }
     }
 }
@@ -124,6 +128,7 @@ macro_rules! conversions {
                     releases: file.releases,
                     teams: file.teams,
                     traefik: file.traefik,
+                    ports: file.ports,
                 }
             }
         }
@@ -145,6 +150,7 @@ macro_rules! conversions {
                     releases: config.releases,
                     teams: config.teams,
                     traefik: config.traefik,
+                    ports: config.ports,
                 }
             }
         }

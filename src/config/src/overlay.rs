@@ -18,6 +18,7 @@ use crate::leadership::LeadershipConfig;
 use crate::master::MasterConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
+use crate::ports::PortsConfig;
 use crate::releases::ReleasesConfig;
 use crate::scheduler::SchedulerConfig;
 #[cfg(doc)]
@@ -90,6 +91,7 @@ pub struct MasterOverlay {
     pub(crate) releases: ReleasesConfig,
     pub(crate) teams: TeamsConfig,
     pub(crate) traefik: TraefikConfig,
+    pub(crate) ports: PortsConfig,
 }
 
 impl MasterOverlay {
@@ -166,6 +168,7 @@ impl MasterOverlay {
         (config.images, config.nodes, config.releases) = (self.images, self.nodes, self.releases);
         config.teams = self.teams;
         config.traefik = self.traefik;
+        config.ports = self.ports;
         config.notifications.clone_from(&self.notifications);
         if let Some(failover) = &self.failover {
             config.failover = failover.base();

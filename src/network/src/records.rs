@@ -21,6 +21,8 @@ const KEYS_PREFIX: &str = "keys: ";
 pub const SETTINGS: &str = "network.barque.io/settings";
 /// Resource name of records that each hold a list of [`Peer`]s.
 pub const PEERS: &str = "network.barque.io/peers";
+/// Resource name of an empty record, which is there while the option `ports.allAddresses` is on.
+pub const ALL_ADDRESSES: &str = "network.barque.io/all-addresses";
 /// Resource name of [`Policy`] records.
 pub const POLICIES: &str = "network.barque.io/policies";
 

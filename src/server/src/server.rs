@@ -192,6 +192,9 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     if config.failover.enforces_read_write_once(config.defaults) {
         agents.enforce_read_write_once();
     }
+    if config.ports.serves_all_addresses() {
+        agents.serve_all_addresses();
+    }
     if config.isolates_namespaces() {
         agents.restrict_labels();
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use barque_api::uniqueness::HOLDS;
-use barque_network::records::Settings;
 use barque_proto::v1::Settled;
 use barque_runtime::events::EventFilter;
 use barque_runtime::twins::Twins;
@@ -77,7 +76,7 @@ impl Active {
     /// Starts to lead; gives the revision up to which the index is complete.
     pub fn start(
         context: DutyContext,
-        network: Settings,
+        network: NetworkIndex,
         twins: Twins,
         metrics: Arc<SessionMetrics>,
     ) -> (Self, Revision) {
@@ -92,7 +91,7 @@ impl Active {
             holding: Mutex::default(),
             awaited: Mutex::default(),
             index: Mutex::new(aside(|| AssignmentIndex::from_snapshot(&snapshot))),
-            network: Mutex::new(NetworkIndex::new(network)),
+            network: Mutex::new(network),
             sessions: Mutex::default(),
             next_id: AtomicU64::new(1),
             metrics,

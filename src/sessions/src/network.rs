@@ -35,6 +35,8 @@ pub type History<'a> = &'a dyn Fn(&str, Revision) -> Option<Vec<Arc<Event>>>;
 #[derive(Default)]
 pub struct NetworkIndex {
     configured: Settings,
+    /// The option `ports.allAddresses`.
+    all_addresses: bool,
     /// The revision that it reflects; `None` before first use.
     at: Option<Revision>,
     peers: BTreeMap<u128, BTreeMap<String, Peer>>,
@@ -50,8 +52,10 @@ impl NetworkIndex {
     /// Resources whose changes matter, besides Pods and Nodes.
     pub const RESOURCES: [&'static str; 4] = [POLICIES, SERVICE_CIDRS, NAMESPACES, REVOKED_NODES];
 
-    pub fn new(configured: Settings) -> Self {
-        Self { configured, ..Self::default() }
+    pub fn new(configured: Settings, all_addresses: bool) -> Self {
+        let record = |key: Key| (key.clone(), derived(key, &serde_json::Map::new()));
+        let common = all_addresses.then(|| record(Key::new(records::ALL_ADDRESSES, "", "cluster")));
+        Self { configured, all_addresses, common: common.into_iter().collect(), ..Self::default() }
     }
 
     pub fn is_in_use(&self) -> bool {
@@ -64,7 +68,7 @@ impl NetworkIndex {
             return false;
         }
         let changed = self.follow(snapshot, history).or_else(|| {
-            *self = Self::new(self.configured.clone());
+            *self = Self::new(self.configured.clone(), self.all_addresses);
             self.follow(snapshot, history).map(|_| true)
         });
         self.at = Some(snapshot.revision());
@@ -258,7 +262,7 @@ mod tests {
     async fn a_revoked_node_has_no_keys_until_it_is_readmitted() {
         let master = Master::new(SessionOptions::default()).await;
         let (client, view) = (&master.client, master.client.store.view());
-        let mut index = NetworkIndex::new(Settings { backend: Backend::Vxlan, ..Settings::default() });
+        let mut index = NetworkIndex::new(Settings { backend: Backend::Vxlan, ..Settings::default() }, false);
         // Whether the peer has keys, and whether it is revoked.
         let mut refreshed = || {
             let history = |resource: &str, after: Revision| Some(view.changes(resource, after, 100).ok()?.0);

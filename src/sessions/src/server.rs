@@ -31,6 +31,7 @@ use crate::certificates::{CertificateIssuer, ShownCertificate, ShownCertificates
 use crate::identity::{self, Identity};
 use crate::liveness::LivenessTable;
 use crate::metrics::SessionMetrics;
+use crate::network::NetworkIndex;
 use crate::node::AGENT_LABELS;
 use crate::options::SessionOptions;
 use crate::revocation::{self, Peer};
@@ -71,6 +72,7 @@ pub struct Inner {
     active: Mutex<Option<Arc<Active>>>,
     places: Arc<Semaphore>,
     enforces_read_write_once: AtomicBool,
+    serves_all_addresses: AtomicBool,
     pub(crate) restricts_labels: AtomicBool,
 }
 
@@ -114,6 +116,7 @@ impl SessionServer {
             active: Mutex::default(),
             places,
             enforces_read_write_once: AtomicBool::new(false),
+            serves_all_addresses: AtomicBool::new(false),
             restricts_labels: AtomicBool::new(false),
         };
         Self { inner: Arc::new(inner), store, client, world }
@@ -141,6 +144,11 @@ impl SessionServer {
     /// From the next term on, a Pod does not start while a Pod on another node has its `ReadWriteOnce` claim.
     pub fn enforce_read_write_once(&self) {
         self.inner.enforces_read_write_once.store(true, Ordering::Relaxed);
+    }
+
+    /// From the next term on, nodes serve published ports at all their addresses.
+    pub fn serve_all_addresses(&self) {
+        self.inner.serves_all_addresses.store(true, Ordering::Relaxed);
     }
 
     /// Refuses an agent that asks for a new label which Kubernetes forbids a kubelet.
@@ -366,7 +374,9 @@ impl Duty for SessionDuty {
         barque_faults::reach(Place::SessionTakeOver);
         let term = context.token.term();
         let twins = Twins::new(inner.enforces_read_write_once.load(Ordering::Relaxed));
-        let (active, seen) = Active::start(context, inner.options.network.clone(), twins, Arc::clone(&inner.metrics));
+        let network =
+            NetworkIndex::new(inner.options.network.clone(), inner.serves_all_addresses.load(Ordering::Relaxed));
+        let (active, seen) = Active::start(context, network, twins, Arc::clone(&inner.metrics));
         let active = Arc::new(active);
         let spell = Spell { inner, active: Arc::clone(&active) };
         inner.liveness.lead(true);

@@ -37,6 +37,7 @@ pub enum Feature {
     StrictTraefik,
     BackUpImages,
     CollectGarbage,
+    AllAddresses,
 }
 
 /// One default.
@@ -244,6 +245,16 @@ pub const GENERATIONS: &[Generation] = &[
             "An Ingress whose restrictions nothing enforces fails `barque cluster status --check`.",
             "A CronJob that keeps failing fails `barque cluster status --check --applications`.",
         ],
+    },
+    Generation {
+        number: 7,
+        options: &["ports"],
+        rows: &[Row {
+            feature: Feature::AllAddresses,
+            setting: Some(("ports.allAddresses", "true")),
+            change: "Ingresses and published ports answer at every address of their nodes, public ones included.",
+        }],
+        as_a_whole: &[],
     },
 ];
 

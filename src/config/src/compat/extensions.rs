@@ -11,6 +11,7 @@ use crate::images::ImagesConfig;
 use crate::master::MasterConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
+use crate::ports::PortsConfig;
 use crate::releases::ReleasesConfig;
 use crate::server::ServerConfig;
 use crate::teams::TeamsConfig;
@@ -46,6 +47,8 @@ pub struct Extensions {
     pub teams: TeamsConfig,
     /// What the ingress add-on serves and refuses.
     pub traefik: TraefikConfig,
+    /// Where nodes serve published ports.
+    pub ports: PortsConfig,
 }
 
 impl Extensions {
@@ -68,6 +71,7 @@ impl Extensions {
             releases: ReleasesConfig { strict: Some(true) },
             teams: TeamsConfig { wildcards_own_names: Some(true) },
             traefik: TraefikConfig { strict: Some(true) },
+            ports: PortsConfig { all_addresses: Some(true) },
             ..Self::default()
         }
     }
@@ -122,6 +126,7 @@ impl Extensions {
             releases: config.releases,
             teams: config.teams,
             traefik: config.traefik,
+            ports: config.ports,
         }
     }
 
@@ -139,6 +144,7 @@ impl Extensions {
             releases: self.releases,
             teams: self.teams,
             traefik: self.traefik,
+            ports: self.ports,
         }
     }
 }

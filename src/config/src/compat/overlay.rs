@@ -103,6 +103,7 @@ impl Overlay {
             releases: whole.releases,
             teams: whole.teams,
             traefik: whole.traefik,
+            ports: whole.ports,
         };
         Ok((narrow(whole), extensions))
     }
