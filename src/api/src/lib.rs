@@ -52,7 +52,8 @@ pub mod volume_restore;
 pub mod yaml;
 
 pub use barque_model::{
-    budget, clock, compose, hex, json, member, names, networks, object, quantity, schema, status, typed, world,
+    budget, clock, compose, hex, json, member, names, networks, object, published, quantity, schema, status, typed,
+    world,
 };
 pub use k8s_openapi;
 pub use object::Object;

@@ -34,7 +34,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed `accept`, for example for lack of file descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a draining server goes on; longer than any query takes.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A UDP socket and a TCP listener at the same address.
 #[derive(Debug)]

@@ -20,6 +20,7 @@ pub mod names;
 pub mod networks;
 pub mod object;
 pub mod pod_network;
+pub mod published;
 pub mod quantity;
 pub mod schema;
 pub mod selector;

@@ -3,20 +3,21 @@
 
 use std::fs::File;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use barque_model::published::Binding;
 use barque_process::run::SpawnUnbounded as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Error, SUBCOMMAND};
 use crate::{Sockets, Zone};
@@ -26,6 +27,8 @@ pub const SOCKET: &str = "control";
 /// The running binary, even if its file has been replaced.
 pub const OWN_BINARY: &str = "/proc/self/exe";
 pub const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// A process that takes longer to respond is hung.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Room for a zone with millions of endpoints.
 const MAX_LINE_BYTES: u64 = 256 << 20;
@@ -40,6 +43,8 @@ pub enum Request {
     Replace(Zone),
     /// Pass the sockets on to this program.
     Upgrade(PathBuf),
+    /// Proxy exactly these ports. The response is not a [`Response`], but the ports that failed.
+    Forward(Vec<(Binding, SocketAddr)>),
 }
 
 pub type Response = Result<Status, String>;
@@ -103,6 +108,18 @@ impl Connection {
     pub async fn closed(&mut self) {
         let _ = self.0.fill_buf().await;
     }
+}
+
+/// As [`Proxy::set`](crate::Proxy::set), in the directory's process.
+///
+/// It has a connection of its own: a process from before the proxy closes it, which is no failure of DNS.
+pub async fn forward(directory: &Path, forwards: Vec<(Binding, SocketAddr)>) -> Result<Vec<(Binding, String)>, Error> {
+    let exchange = async {
+        let mut connection = Connection::open(directory).await?;
+        connection.send(&Request::Forward(forwards)).await?;
+        connection.receive::<Vec<(Binding, String)>>().await
+    };
+    timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(Error::Control)
 }
 
 /// Starts a DNS process and waits until the control socket is its own.

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::net::UnixListener;
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{Mutex, SetOnce, watch};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::control::{self, Connection, FileId, OWN_BINARY, Request, Response, SOCKET, Status};
 use super::{Error, ZONE_FILE};
-use crate::server::ACCEPT_BACKOFF;
-use crate::{Records, Sockets, Upstreams, serve};
+use crate::server::{ACCEPT_BACKOFF, DRAIN_TIMEOUT};
+use crate::{Proxy, Records, Sockets, Upstreams, serve};
 
 /// How often the process checks that the control socket is still its own.
 const OWNERSHIP_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,6 +31,7 @@ struct Daemon {
     status: Status,
     /// Unset until a zone is loaded. Queries wait in the sockets rather than get a wrong NXDOMAIN.
     records: SetOnce<watch::Sender<Arc<Records>>>,
+    proxy: Mutex<Proxy>,
     drain: CancellationToken,
 }
 
@@ -40,6 +41,10 @@ pub async fn run(directory: &Path) -> Result<(), Error> {
     let sockets = inherited_sockets().map_err(Error::NoSockets)?;
     // Signals to the agent's process group must not reach this process. Fails only if it has its own already.
     let _ = nix::unistd::setsid();
+    // Agents tell Barque's sockets from other programs' by this name. Started through `/proc`, it would be `exe`.
+    if let Err(error) = nix::sys::prctl::set_name(c"barque") {
+        warn!(%error, "cannot name the process");
+    }
     if let Err(error) = raise_file_limit() {
         warn!(%error, "cannot raise the limit on open files");
     }
@@ -49,6 +54,7 @@ pub async fn run(directory: &Path) -> Result<(), Error> {
         sockets: sockets.try_clone().map_err(Error::Listen)?,
         status: Status { address: sockets.address(), binary },
         records: SetOnce::new(),
+        proxy: Mutex::default(),
         drain: CancellationToken::new(),
     });
     if directory.join(ZONE_FILE).exists()
@@ -63,7 +69,7 @@ pub async fn run(directory: &Path) -> Result<(), Error> {
         serve(sockets, records.subscribe(), Upstreams::host(), daemon.drain.clone()).await.map_err(Error::Listen)
     };
     tokio::select! {
-        result = serving => result,
+        result = async { tokio::try_join!(serving, daemon.drain_proxy()) } => result.map(drop),
         () = daemon.watch_ownership(own) => Ok(()),
         () = daemon.accept(listener) => Ok(()),
     }
@@ -111,6 +117,27 @@ impl Daemon {
         spawn_blocking(poll).await.expect("the check does not panic");
     }
 
+    /// Once draining has begun, closes the proxy's ports and lets its connections finish.
+    async fn drain_proxy(&self) -> Result<(), Error> {
+        self.drain.cancelled().await;
+        self.pass_ports_on().await;
+        let connections = self.proxy.lock().await.connections();
+        connections.close();
+        let _ = timeout(DRAIN_TIMEOUT, connections.wait()).await;
+        Ok(())
+    }
+
+    /// Moves the proxy's ports to the process that now has the control socket.
+    async fn pass_ports_on(&self) {
+        let mut proxy = self.proxy.lock().await;
+        let forwards = proxy.release().await;
+        if !forwards.is_empty()
+            && let Err(error) = control::forward(&self.directory, forwards).await
+        {
+            warn!(error = error.with_cause(), "cannot pass the published ports on to the successor");
+        }
+    }
+
     async fn accept(self: &Arc<Self>, listener: UnixListener) {
         let mut tasks = JoinSet::new();
         loop {
@@ -137,6 +164,11 @@ impl Daemon {
                     Ok(())
                 }
                 Request::Upgrade(program) => self.start_successor(&program).await,
+                Request::Forward(forwards) => {
+                    let failures = self.proxy.lock().await.set(&forwards).await;
+                    connection.send(&failures).await?;
+                    continue;
+                }
             };
             let response: Response = result.map(|()| self.status).map_err(|error| error.with_cause());
             connection.send(&response).await?;
@@ -147,7 +179,10 @@ impl Daemon {
     }
 
     async fn start_successor(&self, program: &Path) -> Result<(), Error> {
-        control::spawn(program, &self.directory, self.sockets.try_clone().map_err(Error::Listen)?).await
+        control::spawn(program, &self.directory, self.sockets.try_clone().map_err(Error::Listen)?).await?;
+        // Before the response: the agent then asks the successor for these ports, which must find them free.
+        self.pass_ports_on().await;
+        Ok(())
     }
 
     async fn reload(&self) -> Result<(), Error> {

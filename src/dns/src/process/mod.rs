@@ -8,6 +8,9 @@
 //! For an upgrade it starts the new binary on the same sockets; the successor loads
 //! the zone and renames its control socket into place, upon which the old process
 //! drains. The sockets never close, and a successor that fails to start changes nothing.
+//!
+//! The ports of the [`Proxy`](crate::Proxy) have no file, because only an agent starts a process, and it repeats
+//! them with [`forward`]. In an upgrade the old process closes them, and sends their list to its successor.
 
 mod control;
 mod daemon;
@@ -18,6 +21,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
+pub use self::control::forward;
 pub use self::daemon::run;
 pub use self::supervisor::{Supervisor, stop};
 

@@ -20,12 +20,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
-use super::control::{self, Connection, FileId, OWN_BINARY, POLL_INTERVAL, Request, Response, SOCKET, Status};
+use super::control::{
+    self, Connection, FileId, OWN_BINARY, POLL_INTERVAL, REQUEST_TIMEOUT, Request, Response, SOCKET, Status,
+};
 use super::{Error, ZONE_FILE, scope};
 use crate::{Sockets, Zone};
 
-/// A process that takes longer to respond is hung.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(5));
@@ -63,6 +63,11 @@ impl Supervisor {
     /// Where the process listens. A restarted one listens there too.
     pub fn address(&self) -> SocketAddrV4 {
         self.address
+    }
+
+    /// The process's directory.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Counts the failures of [`Self::run`] since a process last responded.
