@@ -24,6 +24,8 @@ pub const DISK_LOW: &str = "DiskLow";
 pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
 /// The reason of the condition `NetworkUnavailable` if Pods run on Docker's network, and the agent cannot use nftables.
 pub const NO_SERVICES: &str = "DockerNetworkWithoutServices";
+/// The Node condition that is there while a published port is not served at some address. The node is not at fault.
+pub const PORTS_SKIPPED: &str = "PortsSkipped";
 /// The code of the refusal that tells a machine to run nothing, because another one is the node.
 pub const DUPLICATE: &str = "DuplicateMachine";
 

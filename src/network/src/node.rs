@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use barque_model::k8s_openapi::api::core::v1::Pod;
 use barque_process::blocking;
@@ -18,10 +19,12 @@ use crate::cni::CniOptions;
 use crate::dead_peers::DeadPeers;
 use crate::external::ExternalTraffic;
 use crate::firewall::{self, Firewall};
+use crate::host::listeners::Listener;
 use crate::host::{Observed, Problem, foreign_firewalls};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::{conntrack, routes, sysctl, veth};
 use crate::policy::{self, PodFacts};
+use crate::published::{self, Published, Publisher, Sources};
 use crate::records::Policy;
 use crate::rules::pods::{self, Isolation};
 use crate::rules::services::Alias;
@@ -93,6 +96,10 @@ pub struct NodeNetwork {
     effective: parking_lot::Mutex<Effective>,
     dead: parking_lot::Mutex<Arc<DeadPeers>>,
     encryption: parking_lot::Mutex<Option<EncryptionStatus>>,
+    /// The option `ports.allAddresses`.
+    serves_all_addresses: AtomicBool,
+    listeners: parking_lot::Mutex<Option<Arc<[Listener]>>>,
+    published: parking_lot::Mutex<Option<Arc<Published>>>,
     state: Mutex<State>,
 }
 
@@ -100,6 +107,7 @@ pub struct NodeNetwork {
 struct State {
     firewall: Firewall,
     encryption: Encryption,
+    publisher: Publisher,
     /// Whether the last reconciliation of routes and devices succeeded.
     healthy: bool,
     /// What the fragments of policies and sandboxes were rendered from.
@@ -123,6 +131,9 @@ impl NodeNetwork {
             external: ExternalTraffic::default(),
             problems: parking_lot::Mutex::default(),
             dead: parking_lot::Mutex::default(),
+            serves_all_addresses: AtomicBool::new(false),
+            listeners: parking_lot::Mutex::default(),
+            published: parking_lot::Mutex::default(),
             inputs,
             services,
             attachments: Attachments::open(&config.dir)?.into(),
@@ -130,6 +141,7 @@ impl NodeNetwork {
             state: Mutex::new(State {
                 firewall,
                 encryption,
+                publisher: Publisher::default(),
                 healthy: false,
                 inputs: Arc::default(),
                 sandboxes: Vec::new(),
@@ -141,6 +153,7 @@ impl NodeNetwork {
     /// Limits clients outside the cluster. Call it before the first [`Self::sync`].
     pub fn with_external_traffic(mut self, external: ExternalTraffic) -> Self {
         self.state.get_mut().firewall.set_external_traffic(external.clone());
+        self.state.get_mut().publisher.limits_clients = external.is_limited();
         self.external = external;
         self
     }
@@ -150,6 +163,7 @@ impl NodeNetwork {
     pub fn with_external_address(mut self, external: Option<IpAddr>) -> Self {
         let alias = NodeAddresses { internal: self.config.address, external, dial_out: false }.alias();
         self.state.get_mut().firewall.set_alias(alias.map(|(external, internal)| Alias { external, internal }));
+        self.state.get_mut().publisher.alias = alias.map(|(external, _)| external);
         self
     }
 
@@ -185,6 +199,18 @@ impl NodeNetwork {
         *self.dead.lock() = dead;
     }
 
+    /// Sets the option `ports.allAddresses`, and the listeners of other programs if they are known, for the
+    /// next [`Self::sync`].
+    pub fn serve_all_addresses(&self, is_on: bool, listeners: Option<Arc<[Listener]>>) {
+        *self.listeners.lock() = listeners;
+        self.serves_all_addresses.store(is_on, Ordering::Relaxed);
+    }
+
+    /// What that option needs besides rules; `None` before the first [`Self::sync`].
+    pub fn published(&self) -> Option<Arc<Published>> {
+        self.published.lock().clone()
+    }
+
     /// Applies the latest inputs. With `verify`, also repairs what others changed.
     pub async fn sync(&self, verify: bool) -> Result<(), NetworkError> {
         let state = &mut *self.state.lock().await;
@@ -196,6 +222,7 @@ impl NodeNetwork {
             topology = self.effective().0;
         }
         let topology = state.encryption.inherit(topology, &self.effective().0);
+        self.render_published(state, &services, &inputs, verify).await;
         self.render_pods(state, inputs);
         state.firewall.set_services(&services);
         state.firewall.set_dead(&self.dead.lock(), topology.settings.failover.reset_connections);
@@ -307,6 +334,22 @@ impl NodeNetwork {
                 Ok(found) => self.problems.lock().0 = found,
                 Err(error) => tracing::debug!(%error, "cannot examine the host's firewalls"),
             }
+        }
+    }
+
+    async fn render_published(&self, state: &mut State, services: &Arc<Services>, inputs: &Arc<Inputs>, verify: bool) {
+        let changed = if self.serves_all_addresses.load(Ordering::Relaxed) {
+            let dead = Arc::clone(&self.dead.lock());
+            let listeners = self.listeners.lock().clone();
+            let sources = Sources { services: Arc::clone(services), inputs: Arc::clone(inputs), dead, listeners };
+            state.publisher.update(&self.config, sources, verify).await
+        } else {
+            state.publisher.stop();
+            Some((Fragment::default(), Published::default()))
+        };
+        if let Some((rules, rest)) = changed {
+            state.firewall.put(published::owner(), rules);
+            *self.published.lock() = Some(Arc::new(rest));
         }
     }
 

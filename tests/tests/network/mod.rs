@@ -11,6 +11,7 @@ mod load_balancers;
 mod migration;
 mod pods;
 mod policy;
+mod published;
 mod readdress;
 mod services;
 mod wireguard;

@@ -3,7 +3,8 @@
 use super::{Health, Severity};
 
 /// The other info findings have always failed the check, and scripts wait for them to end.
-const HINTS: [&str; 5] = ["BackupsLeftBehind", "DataOutsideClaims", "FailoverBlocked", "NodeUnreliable", "VolumeCopy"];
+const HINTS: [&str; 6] =
+    ["BackupsLeftBehind", "DataOutsideClaims", "FailoverBlocked", "NodeUnreliable", "PortNotServed", "VolumeCopy"];
 /// These mean no outage unless they are critical, as when a workload has no replica left.
 const EARLY_WARNINGS: [&str; 8] = [
     "NoCapacity",

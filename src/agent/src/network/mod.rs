@@ -7,13 +7,14 @@ mod encryption;
 mod failover;
 mod listeners;
 mod local_pods;
+mod published;
 mod sandboxes;
 mod view;
 mod virtual_ips;
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use barque_network::dead_peers::{DeadPeers, PeerMonitor};
 use barque_network::firewall::VERIFY_PERIOD;
 use barque_network::local_pods::LocalPods;
 use barque_network::probe::{Prober, Verdict};
-use barque_network::records::{CONDITION, PeerState};
+use barque_network::records::{ALL_ADDRESSES, CONDITION, PeerState};
 use barque_network::topology::Topology;
 use barque_network::{Config, Inputs, NetworkError, NodeNetwork, rules};
 use barque_process::tick;
@@ -88,6 +89,10 @@ pub struct Network {
     deletions: tokio::sync::RwLock<()>,
     opened: OnceCell<(NodeNetwork, Mutex<Filter>)>,
     dns_failures: OnceLock<Arc<AtomicU32>>,
+    /// That of the DNS process, if there is one.
+    dns_directory: OnceLock<Option<PathBuf>>,
+    /// The option `ports.allAddresses`.
+    serves_all_addresses: AtomicBool,
     verdict: watch::Sender<Verdict>,
     dead: watch::Sender<Arc<DeadPeers>>,
     /// When the rules were last up to date; `None` after a failure.
@@ -125,6 +130,8 @@ impl Network {
             deletions: tokio::sync::RwLock::new(()),
             opened: OnceCell::new(),
             dns_failures: OnceLock::new(),
+            dns_directory: OnceLock::new(),
+            serves_all_addresses: AtomicBool::new(false),
             dead: watch::Sender::default(),
             verdict: watch::Sender::new(Verdict::Pending),
             synced_at: watch::Sender::default(),
@@ -138,6 +145,7 @@ impl Network {
     pub fn assign(&self, assignments: &Assignments, views: &Views) {
         if assignments.version > 0 || !assignments.objects.is_empty() {
             let inputs = Arc::new(self.view.lock().refresh(assignments, views));
+            self.serves_all_addresses.store(assignments.of(ALL_ADDRESSES).next().is_some(), Ordering::Relaxed);
             self.inputs.send_modify(|held| {
                 *held = inputs;
                 self.cluster.get_or_init(|| assignments.cluster_id.clone());
@@ -165,6 +173,7 @@ impl Network {
                 self.probe(prober),
                 self.monitor_peers(monitor),
                 self.collect_garbage(),
+                self.proxy_ports(&member),
                 self.hold_virtual_ips(&member)
             );
         }));
@@ -231,6 +240,7 @@ impl Network {
             self.site.write().cluster_dns = vec![dns_address.into()];
         }
         self.dns_failures.get_or_init(|| dns.failures());
+        self.dns_directory.get_or_init(|| dns.directory());
         self.tasks.spawn(dns.run(self.services.subscribe(), self.shutdown.clone()));
         let (services, led_since) = (self.services.subscribe(), self.synced_at.subscribe());
         let facts = health::Facts { node: options.node_name.clone(), services, led_since, world: engine.world.clone() };
@@ -260,6 +270,8 @@ impl Network {
         let (node, filter) = self.opened.get_or_try_init(|| self.open()).await?;
         self.filter_services(filter).await;
         node.avoid(Arc::clone(&self.dead.borrow()));
+        let listeners = self.listeners.found.borrow().clone();
+        node.serve_all_addresses(self.serves_all_addresses.load(Ordering::Relaxed), listeners);
         node.sync(verify).await
     }
 
@@ -277,6 +289,7 @@ impl Network {
             }
             self.report(member, &synced);
             self.report_encryption(member, &mut encryption);
+            self.report_second_address(member);
             let is_dns_down = self.dns_failures.get().is_some_and(|it| it.load(Ordering::Relaxed) >= MAX_DNS_FAILURES);
             if std::mem::replace(&mut was_dns_down, is_dns_down) != is_dns_down {
                 report_at_once(member, condition::of_dns(is_dns_down));

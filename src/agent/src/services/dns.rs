@@ -3,7 +3,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -101,6 +101,14 @@ impl ClusterDns {
         match &self.server {
             Server::Separate(supervisor) => supervisor.failures(),
             Server::Embedded(_) => Arc::default(),
+        }
+    }
+
+    /// That of the separate process, if there is one.
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        match &self.server {
+            Server::Separate(supervisor) => Some(supervisor.directory().to_owned()),
+            Server::Embedded(_) => None,
         }
     }
 

@@ -48,6 +48,11 @@ impl Fragment {
         self.entry(&frontend.scope(), frontend.key(), Some(comment), &format!("goto {chain}"));
     }
 
+    /// Leaves a frontend's connections untranslated, even if a less specific one matches.
+    pub(super) fn leave(&mut self, frontend: Frontend) {
+        self.entry(&frontend.scope(), frontend.key(), None, "accept");
+    }
+
     /// Rejects a frontend's connections that were not translated.
     pub(super) fn reject(&mut self, frontend: Frontend) {
         self.member(&format!("rejected/{}", frontend.scope()), frontend.key());

@@ -1,9 +1,9 @@
 //! The code, severity and wording of each fault in a node's [`Verdict`]. Pure.
 
-use barque_admin::findings::Severity::{self, Critical, Warning};
+use barque_admin::findings::Severity::{self, Critical, Info, Warning};
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::machine::MEMORY_CGROUP;
+use barque_api::machine::{MEMORY_CGROUP, PORTS_SKIPPED};
 use barque_api::node_health::{self, FaultKind, Verdict};
 use barque_controllers::unfit_cause;
 
@@ -122,6 +122,19 @@ fn without_memory_cgroup(node: &Node) -> Option<Fault> {
     })
 }
 
+/// Not in the verdict either: the node serves the addresses that Services list.
+fn with_skipped_ports(node: &Node) -> Option<Fault> {
+    let message = find(node, PORTS_SKIPPED)?.message.as_deref()?;
+    Some(Fault {
+        code: "PortNotServed",
+        subject: String::new(),
+        severity: Info,
+        effect: format!("cannot serve {}", quote(message)),
+        remedy: "stop what has the port, or publish another one; see docs/applications/load-balancers.md".to_owned(),
+        since: changed_at(node, PORTS_SKIPPED),
+    })
+}
+
 /// A silent node's conditions are stale, and do not count.
 pub fn faults(node: &Node) -> Vec<Fault> {
     let mut found: Vec<Fault> = Vec::new();
@@ -132,6 +145,7 @@ pub fn faults(node: &Node) -> Vec<Fault> {
         }
     }
     found.extend(without_memory_cgroup(node));
+    found.extend(with_skipped_ports(node));
     found
 }
 
