@@ -126,6 +126,9 @@ pub struct Replication {
 pub struct ImageDefaults {
     /// `images.pinComposeProjects`.
     pub pin_compose_projects: bool,
+    /// `ports.allAddresses`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_addresses: bool,
 }
 
 /// Where a tag is looked up.

@@ -131,6 +131,8 @@ pub struct Choices {
     pub images: BTreeMap<String, String>,
     /// Accepts writable bind mounts of sources that the image has, and of configuration.
     pub adapts_bind_mounts: bool,
+    /// The cluster serves ports that are bound to `127.0.0.1` or `::1`, and the caller may publish them.
+    pub publishes_at_loopback: bool,
     /// The StorageClasses that it has found.
     pub classes: Classes,
     /// It builds by [`recipes`], so the keys that a [`Build`] cannot hold carry over.

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use barque_api::compose::{ADDRESS_OF, ALL_PORTS, DNS_NAMES, SINGLE};
 use barque_api::names::dns_1035_label;
+use barque_api::published::{Binding, LOOPBACK, LOOPBACK_PORTS};
 use serde_json::{Value, json};
 
 use crate::Error;
@@ -82,6 +83,19 @@ impl<'a> Mapping<'a> {
         let known = ["TCP", "UDP", "SCTP"].into_iter().find(|known| known.eq_ignore_ascii_case(self.protocol));
         known.ok_or_else(|| item.error(format!("expected tcp, udp or sctp, found {:?}", self.protocol)))
     }
+
+    /// Its ports with their targets, if they are fixed, at `127.0.0.1` or `::1`, and of a protocol that nodes proxy.
+    fn at_loopback(
+        &self,
+        item: &Node<'_>,
+        protocol: &str,
+        targets: RangeInclusive<u16>,
+    ) -> Option<Vec<(Binding, u16)>> {
+        let host = self.host.parse::<IpAddr>().ok().filter(|host| LOOPBACK.contains(host))?;
+        let ports =
+            range(item, self.published).ok().filter(|ports| targets.len() == 1 || ports.len() == targets.len())?;
+        ports.zip(targets).map(|(port, target)| Some((Binding::new(host, port, protocol)?, target))).collect()
+    }
 }
 
 fn range(item: &Node<'_>, text: &str) -> Result<RangeInclusive<u16>, Error> {
@@ -111,13 +125,17 @@ pub struct Ports {
     published: BTreeMap<Port, u16>,
     /// Those for which the cluster chooses the published port.
     random: BTreeMap<Port, u16>,
+    /// Targets by the port that is published only at loopback, and where.
+    loopback: BTreeMap<Port, u16>,
+    bindings: BTreeSet<Binding>,
 }
 
 impl Ports {
     /// A service that `is_closed` publishes none.
-    pub fn read(service: &Node<'_>, is_closed: bool) -> Result<Self, Error> {
+    pub fn read(service: &Node<'_>, is_closed: bool, publishes_at_loopback: bool) -> Result<Self, Error> {
         let mut container: BTreeMap<Port, Option<u16>> = BTreeMap::new();
         let (mut published, mut random) = (BTreeMap::new(), BTreeMap::new());
+        let (mut loopback, mut bindings) = (BTreeMap::<Port, u16>::new(), BTreeSet::new());
         for item in service.get("expose").items() {
             let mapping = Mapping::read(&item)?;
             let protocol = mapping.protocol(&item)?;
@@ -132,10 +150,20 @@ impl Ports {
             for target in targets.clone() {
                 container.entry((target, protocol)).or_default();
             }
+            // A Service's port has one target, whatever the address.
+            let agrees = |(at, target): &(Binding, u16)| {
+                loopback.get(&(at.address.port(), protocol)).is_none_or(|earlier| earlier == target)
+            };
             if is_closed {
                 item.skip(
                     "as in Docker, a service whose networks are all internal, or that has none, publishes no port",
                 );
+            } else if publishes_at_loopback
+                && let Some(pairs) = mapping.at_loopback(&item, protocol, targets.clone())
+                && pairs.iter().all(agrees)
+            {
+                loopback.extend(pairs.iter().map(|(at, target)| ((at.address.port(), protocol), *target)));
+                bindings.extend(pairs.iter().map(|(at, _)| *at));
             } else if !mapping.host.is_empty()
                 && !mapping.host.parse::<IpAddr>().is_ok_and(|host| host.is_unspecified())
             {
@@ -168,7 +196,7 @@ impl Ports {
                 }
             }
         }
-        Ok(Self { container, published, random })
+        Ok(Self { container, published, random, loopback, bindings })
     }
 
     /// The container's `ports`.
@@ -212,6 +240,14 @@ impl Ports {
             let metadata = json!({"annotations": {ALL_PORTS: "true"}});
             let object = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
             project.add(service, &address.name, object)?;
+        }
+        if !self.loopback.is_empty() {
+            // Only a cluster IP, so that no version publishes it more widely.
+            let bindings: Vec<String> = self.bindings.iter().map(Binding::to_string).collect();
+            let metadata = json!({"annotations": {LOOPBACK_PORTS: bindings.join(",")}});
+            let spec = json!({"selector": selector, "ports": service_ports(self.loopback)});
+            let object = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
+            project.add(service, &format!("{name}-loopback"), object)?;
         }
         let outside = [("published", "LoadBalancer", self.published), ("nodeport", "NodePort", self.random)];
         for (suffix, kind, targets) in outside {

@@ -135,6 +135,22 @@ fn a_loopback_port_is_not_published() {
 }
 
 #[test]
+fn a_loopback_port_gets_a_service_of_its_own_where_nodes_serve_it() {
+    let ports = "'127.0.0.1:5:50', '[::1]:5:50', '[::1]:6-7:6-7/udp', '10.0.0.1:8:8', '127.0.0.1::9', '[::1]:5:51'";
+    let sources = vec![("compose.yaml".to_owned(), web(&format!("ports: [{ports}]")))];
+    let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
+    let choices = Choices { publishes_at_loopback: true, ..Choices::default() };
+    let conversion = convert_with_choices(&input, &Memory(&[]), &Options::default(), &Images::default(), &choices);
+    let converted = conversion.unwrap().converted;
+    let service = converted.find("Service", "web-loopback");
+    let annotation = &service["metadata"]["annotations"][barque_api::published::LOOPBACK_PORTS];
+    assert_eq!(annotation, "127.0.0.1:5,[::1]:5,[::1]:6/udp,[::1]:7/udp");
+    assert_eq!(service["spec"]["ports"][0], json!({"name": "tcp-5", "port": 5, "protocol": "TCP", "targetPort": 50}));
+    assert!(converted.objects.iter().all(|object| object["spec"]["type"].is_null()));
+    assert_eq!(converted.warned(), ["ports[3]", "ports[4]", "ports[5]"]);
+}
+
+#[test]
 fn every_unused_key_is_named_at_any_depth() {
     let service = web("ulimits: {nofile: 1}, imagee: x, restart: no, healthcheck: x, working_dir: $NONE, \
         deploy: {resources: {limits: {pids: 1}}}, ports: [{target: 1, name: a}], volumes: ['v:/v:z']");

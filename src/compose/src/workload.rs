@@ -59,7 +59,7 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     project.rollback = project.rollback.max(restart::rollback(&update)?);
     confine::refuse_sandboxes(service)?;
     let confinement = Confinement::of(project, service, plan.is_segmented)?;
-    let ports = Ports::read(service, confinement.is_closed)?;
+    let ports = Ports::read(service, confinement.is_closed, project.choices.publishes_at_loopback)?;
     let container_ports = ports.of_container();
 
     if is_single {

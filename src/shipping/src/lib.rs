@@ -72,6 +72,8 @@ struct Settings {
     images: ImagesConfig,
     s3: Option<S3Config>,
     backs_up_volumes: bool,
+    /// `ports.allAddresses`, which commands learn together with the defaults for images.
+    all_addresses: bool,
 }
 
 impl Shipping {
@@ -88,7 +90,8 @@ impl Shipping {
     pub fn configure(&self, config: &MasterConfig) {
         let backups = config.backups();
         let (s3, backs_up_volumes) = (backups.s3.clone(), backups.volumes.enabled);
-        self.settings.get_or_init(|| Settings { images: config.images, s3, backs_up_volumes });
+        let all_addresses = config.ports.serves_all_addresses();
+        self.settings.get_or_init(|| Settings { images: config.images, s3, backs_up_volumes, all_addresses });
     }
 
     /// The leader's controller.

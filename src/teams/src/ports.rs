@@ -1,4 +1,4 @@
-//! Which addresses and ports an external IP, a node port or a host port may take.
+//! Which addresses and ports an external IP, a loopback port, a node port or a host port may take.
 //!
 //! The machines' addresses are shared, so there a port has an owner. Any other address has one as a whole.
 //! The load balancer controller decides about the addresses and ports that it gives out.
@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use barque_api::Object;
+use barque_api::published::{Binding, LOOPBACK, LOOPBACK_PORTS, loopback_ports};
 use barque_api::validation::Fields as _;
 use barque_store::Snapshot;
 use serde_json::Value;
@@ -46,10 +47,23 @@ fn address(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>().ok().map(|it| it.to_canonical())
 }
 
+pub(crate) fn bound_ports(service: &Object) -> BTreeSet<Binding> {
+    loopback_ports(service.annotation(LOOPBACK_PORTS).unwrap_or_default()).collect()
+}
+
+fn at_loopback(binding: Binding) -> (IpAddr, Port) {
+    (binding.address.ip(), (binding.protocol().to_owned(), binding.address.port()))
+}
+
+/// Those at its external IPs and at loopback.
 fn external_ports(service: &Object) -> BTreeSet<(IpAddr, Port)> {
     let spec = service.at("spec");
     let at = |ip: IpAddr| spec.list("ports").iter().filter_map(move |entry| Some((ip, port(entry, "port")?)));
-    spec.texts("externalIPs").filter_map(address).flat_map(at).collect()
+    spec.texts("externalIPs")
+        .filter_map(address)
+        .flat_map(at)
+        .chain(bound_ports(service).into_iter().map(at_loopback))
+        .collect()
 }
 
 /// Without those that the load balancer has refused it.
@@ -116,6 +130,17 @@ impl Wanted {
         self.on_machines(&machines).chain(&self.node).try_for_each(|port| machines.check(port))
     }
 
+    /// Refuses a loopback port that another namespace has. This too holds for everybody: nodes would not serve it.
+    pub fn check_loopback(&self, snapshot: &Snapshot, namespace: &str) -> Result<(), Refusal> {
+        if !self.external.iter().any(|(address, _)| address.is_loopback()) {
+            return Ok(());
+        }
+        let others = snapshot.list(SERVICES, None).filter(|it| &*it.key().object.namespace != namespace);
+        let taken = others.filter(|it| mentions(it, LOOPBACK_PORTS)).flat_map(|it| bound_ports(&it.object_once()));
+        let clash = taken.map(at_loopback).find(|it| self.external.contains(it));
+        clash.map_or(Ok(()), |(_, port)| Err(Refusal::ForeignPort(port)))
+    }
+
     /// Refuses what the cluster or another namespace has.
     pub fn check_foreign(&self, snapshot: &Snapshot, reserved: &Reserved, namespace: &str) -> Result<(), Refusal> {
         if self.external.is_empty() && self.host.is_empty() {
@@ -127,7 +152,7 @@ impl Wanted {
             others.filter(move |it| words.iter().any(|word| mentions(it, word))).map(|it| it.object_once())
         };
         let mut taken: BTreeSet<Port> = BTreeSet::new();
-        for service in foreign(SERVICES, &["externalIPs", "LoadBalancer"]) {
+        for service in foreign(SERVICES, &["externalIPs", "LoadBalancer", LOOPBACK_PORTS]) {
             for (address, port) in external_ports(&service).into_iter().chain(balanced_ports(&service)) {
                 if machines.addresses.contains(&address) {
                     taken.insert(port);
@@ -163,6 +188,7 @@ type Machines = Reserved;
 impl Machines {
     fn read(snapshot: &Snapshot, reserved: &Self) -> Self {
         let mut machines = reserved.clone();
+        machines.addresses.extend(LOOPBACK);
         for node in snapshot.list("nodes", None) {
             let listed = node.field(&["status", "addresses"]).unwrap_or_default();
             machines

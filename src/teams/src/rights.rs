@@ -5,6 +5,7 @@
 use barque_api::validation::Fields as _;
 use barque_api::{Object, fencing};
 
+use crate::ports::bound_ports;
 use crate::stored::of_pod;
 
 /// The API group of the rights. It serves no objects.
@@ -22,7 +23,7 @@ pub enum Right {
     Nfs,
     /// `iscsi` volumes in a Pod, which can name any disk.
     Iscsi,
-    /// `externalIPs` of a Service.
+    /// `externalIPs` and loopback ports of a Service.
     ExternalIps,
     /// Host names, addresses and ports, whoever owns them and however many.
     AnyAddress,
@@ -85,4 +86,9 @@ pub fn for_pod(new: &Object, old: Option<&Object>, template: &[&str]) -> Vec<(Ri
 pub fn adds_external_ip(new: &Object, old: Option<&Object>) -> bool {
     let had: Vec<&str> = old.into_iter().flat_map(|old| old.at("spec").texts("externalIPs")).collect();
     new.at("spec").texts("externalIPs").any(|address| !had.contains(&address))
+}
+
+/// Whether a Service has a port at the nodes' loopback addresses that its earlier version lacks.
+pub fn adds_loopback_port(new: &Object, old: Option<&Object>) -> bool {
+    !bound_ports(new).is_subset(&old.map(bound_ports).unwrap_or_default())
 }

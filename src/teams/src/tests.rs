@@ -179,6 +179,30 @@ fn a_namespace_cannot_grow_beyond_its_limit_but_keeps_what_it_has() {
 }
 
 #[test]
+fn a_loopback_port_needs_a_right_and_has_one_namespace() {
+    let service = |namespace: &str, ports: &str| {
+        object(namespace, "s", json!({"metadata": {"annotations": {barque_api::published::LOOPBACK_PORTS: ports}}}))
+    };
+    let (mut reserved, mut snapshot) = (Reserved::default(), Snapshot::default());
+    reserved.ports.insert(("TCP".to_owned(), 6443), "the masters".to_owned());
+    let held = service("other", "127.0.0.1:5432");
+    put(&mut snapshot, SERVICES, &held);
+    for (namespace, ports, expected) in [
+        ("team", "[::1]:6443", "Reserved Ok"),
+        ("team", "127.0.0.1:5432", "Ok ForeignPort"),
+        ("team", "127.0.0.1:5432/udp", "Ok Ok"),
+        ("other", "127.0.0.1:5432", "Ok Ok"),
+    ] {
+        let new = service(namespace, ports);
+        let wanted = Wanted::by_service(&new, None);
+        let (own, taken) = (wanted.check_own(&snapshot, &reserved), wanted.check_loopback(&snapshot, namespace));
+        assert_eq!(format!("{} {}", verdict(own), verdict(taken)), expected, "{ports}");
+        assert!(crate::rights::adds_loopback_port(&new, None));
+    }
+    assert!(!crate::rights::adds_loopback_port(&held, Some(&held)));
+}
+
+#[test]
 fn nothing_captures_a_port_of_the_cluster_or_of_another_namespace() {
     let mut reserved = Reserved { node_ports: Some(30_000..=32_767), ..Reserved::default() };
     reserved.ports.extend([6443, 31_000].map(|port| (("TCP".to_owned(), port), "the masters".to_owned())));

@@ -89,7 +89,9 @@ impl Admission for NamespaceIsolation {
             (SERVICES, _) => {
                 super::advice::on_load_balancer(request, object);
                 let needed = rights::adds_external_ip(object, old).then_some((Right::ExternalIps, "an external IP"));
-                (needed.into_iter().collect(), Wanted::by_service(object, old))
+                let loopback =
+                    rights::adds_loopback_port(object, old).then_some((Right::ExternalIps, "a loopback port"));
+                (needed.into_iter().chain(loopback).collect(), Wanted::by_service(object, old))
             }
             _ => (Vec::new(), Wanted::default()),
         };
@@ -121,6 +123,7 @@ impl Admission for NamespaceIsolation {
         let (reserved, is_bound) = (self.reserved(), !self.has(request, Right::AnyAddress));
         if !ports.is_empty() {
             ports.check_own(snapshot, &reserved).map_err(|why| refuse(&why))?;
+            ports.check_loopback(snapshot, namespace).map_err(|why| refuse(&why))?;
         }
         if is_bound {
             let advice = Advice::of(snapshot, namespace);

@@ -61,6 +61,7 @@ impl Copies {
     pub(super) async fn image_defaults(&self, _: &User, _: GetImageDefaults) -> Result<ImageDefaults, StatusError> {
         let mut defaults = ImageDefaults::default();
         defaults.pin_compose_projects = self.config.pins();
+        defaults.all_addresses = self.master.settings.get().is_some_and(|settings| settings.all_addresses);
         Ok(defaults)
     }
 

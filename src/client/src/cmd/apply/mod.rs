@@ -11,6 +11,7 @@ mod existing;
 mod fingerprint;
 mod first;
 mod images;
+mod loopback;
 mod neighbours;
 mod nodes;
 mod pins;

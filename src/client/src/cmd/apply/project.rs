@@ -331,6 +331,7 @@ impl Project {
     pub async fn convert_for(&mut self, remote: Option<&Remote>, images: &Images) -> Result<Conversion, ApplyError> {
         let mut options = self.options.clone();
         if let Some(remote) = remote {
+            self.choices.publishes_at_loopback = super::loopback::can_publish(remote, self.namespace()).await?;
             let draft = self.converted(&self.options, images)?;
             (options.existing, self.choices.classes) = existing::read(remote, &draft).await?;
         }

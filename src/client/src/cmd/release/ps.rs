@@ -6,6 +6,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::machine::all_lack_services;
 use barque_api::manifest::PINNED;
 use barque_api::names::image_tag;
+use barque_api::published::{LOOPBACK_PORTS, loopback_ports};
 use barque_process::{errln, out};
 use clap::Args;
 use reqwest::Method;
@@ -105,6 +106,8 @@ fn addresses(object: &Value, has_services: bool) -> Value {
             outside.extend(port["nodePort"].as_u64().map(|port| format!("ANY-NODE:{port}{protocol}")));
         }
     }
+    let bound = object["metadata"]["annotations"][LOOPBACK_PORTS].as_str().unwrap_or_default();
+    outside.extend(loopback_ports(bound).map(|binding| binding.to_string()));
     inside.extend((object["kind"] == "Service" && inside.is_empty()).then(|| name.to_owned()));
     json!({"name": title(object), "inside": joined(inside), "outside": joined(outside)})
 }
