@@ -33,6 +33,19 @@ async fn the_reference_is_current_and_uses_standard_terms() {
 }
 
 #[tokio::test]
+async fn first_mistakes_name_the_right_command() {
+    let dir = tempfile::tempdir().unwrap();
+    for (arguments, expected) in [
+        ("up -d", "`barque apply`"),
+        ("install --server m1 --token s3cret", "`sudo barque install --server URL TOKEN`"),
+        ("agent --token=s3cret", "--role node"),
+    ] {
+        let error = barque(dir.path(), arguments).await.unwrap_err();
+        assert!(error.contains(expected) && !error.contains("s3cret"), "{arguments}: {error}");
+    }
+}
+
+#[tokio::test]
 async fn commands_print_json() {
     let mut cluster = Cluster::start(Options { masters: 1, ..Options::default() }).await;
     let dir = cluster.dir();

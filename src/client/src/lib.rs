@@ -13,6 +13,7 @@ mod client_build;
 mod cmd;
 mod help;
 mod linux_only;
+mod mistakes;
 mod program;
 mod remote;
 

@@ -1,6 +1,7 @@
 //! The life of a `barque` process: its command, its error message and its exit code.
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use barque_pki::tls;
@@ -9,12 +10,19 @@ use barque_process::{outln, stdout};
 
 use crate::cli::{Cli, Commands, Invocation, VERSION};
 use crate::cmd::{apply, generate, release, remedy};
+use crate::mistakes;
 use crate::remote::RemoteCommand;
 
 /// Runs the command line of this process. `L` has the commands that this build adds to the remote ones.
 pub fn main<L: Commands>(version: &'static str) -> ExitCode {
     VERSION.get_or_init(|| version);
-    let cli = Cli::<L>::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let cli = Cli::<L>::read(&words).unwrap_or_else(|error| {
+        match mistakes::explain(&Cli::<L>::definition(), &words, &error) {
+            Some(advice) => clap::Error::raw(error.kind(), advice + "\n").exit(),
+            None => error.exit(),
+        }
+    });
     remedy::remember(Cli::<L>::definition(), cli.matches.clone());
     // As with diff(1), 1 means that there are differences.
     let failure = if matches!(cli.command, Invocation::Remote(RemoteCommand::Diff(_))) {
