@@ -42,6 +42,17 @@ pub(crate) fn completed(text: &str) -> String {
     server_url(text).unwrap_or_else(|_| text.to_owned())
 }
 
+/// What a failure adds to its message if the URL is a plain `http://` one, which only a proxy such as kubectl's serves.
+pub(crate) fn scheme_hint(server: &str) -> String {
+    let secure = server.strip_prefix("http://").map(completed);
+    secure.map(|url| format!(" (masters serve only HTTPS: use {url})")).unwrap_or_default()
+}
+
+/// The start of the message for a failed request to `server`.
+pub(crate) fn cannot_reach(server: &str, error: &dyn Error) -> String {
+    barque_process::errors::cannot_reach(server, error) + &scheme_hint(server)
+}
+
 /// Whether a response comes from the cluster port, which speaks gRPC.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
@@ -74,5 +85,13 @@ mod tests {
         for text in ["", "a b", "m1:port", "m1:70000", "tcp://m1", "https://"] {
             assert!(server_url(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_failure_over_plain_http_names_the_right_url() {
+        for server in ["http://m1", "http://m1:6443"] {
+            assert_eq!(scheme_hint(server), " (masters serve only HTTPS: use https://m1:6443)");
+        }
+        assert_eq!(scheme_hint("https://m1:6443"), "");
     }
 }

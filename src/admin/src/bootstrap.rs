@@ -23,7 +23,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// The server is not reached.
-    #[error("{}", barque_process::errors::cannot_reach(.server, .source))]
+    #[error("{}", crate::address::cannot_reach(.server, .source))]
     Http {
         /// Whom.
         server: String,

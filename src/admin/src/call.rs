@@ -64,7 +64,7 @@ pub struct Reply<T> {
 #[allow(missing_docs, reason = "the fields explain themselves")]
 pub enum CallError {
     /// No complete response arrived.
-    #[error("{}", barque_process::errors::cannot_reach(.server, .source))]
+    #[error("{}", crate::address::cannot_reach(.server, .source))]
     Http { server: String, source: TransportError },
     /// The master lacks the route (404), or a field or parameter of the request (400).
     #[error("{server} is too old for this command: upgrade all masters")]
@@ -81,7 +81,8 @@ impl CallError {
     /// The error for a response with a failure code. Only a declared route can be too new.
     pub(crate) fn of_response(server: &str, code: u16, text: &str, is_declared: bool) -> Self {
         let status: Value = serde_json::from_str(text).unwrap_or_default();
-        let message = status["message"].as_str().map_or_else(|| format!("{code}: {}", text.trim()), str::to_owned);
+        let foreign = || format!("{code}: {}{}", text.trim(), crate::address::scheme_hint(server));
+        let message = status["message"].as_str().map_or_else(foreign, str::to_owned);
         let is_too_old = match code {
             // The router of every release sends empty details. A handler sends none, or some.
             404 => status["details"] == json!({}),

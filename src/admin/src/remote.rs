@@ -76,7 +76,7 @@ pub enum RemoteError {
     #[error(transparent)]
     Kubeconfig(#[from] ContextError),
     /// The request failed.
-    #[error("{}", barque_process::errors::cannot_reach(.server, .source))]
+    #[error("{}", crate::address::cannot_reach(.server, .source))]
     Http {
         /// Whom.
         server: String,

@@ -17,6 +17,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls_pki_types::{CertificateDer, UnixTime};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -48,6 +49,9 @@ const MAX_HEADERS: usize = 128;
 /// HTTP/2 pings that find dead peers.
 const PING_PERIOD: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
+/// The response to a request without TLS. The end of the connection ends it.
+const HTTPS_ONLY: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
+    This is Barque's API, which needs https:// instead of http://\n";
 
 /// Serves the API until `shutdown`, then drains: `/readyz` fails first, after
 /// the notice period watches end and connections are told to go, after the
@@ -151,6 +155,20 @@ fn is_of_resources(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENOMEM | ENFILE | EMFILE | ENOBUFS))
 }
 
+/// Responds to a client that has left out TLS. An HTTP method begins with a capital letter, and no TLS record does.
+async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<TcpStream> {
+    let mut first = [0_u8];
+    stream.peek(&mut first).await?;
+    if !first[0].is_ascii_uppercase() {
+        return Ok(stream);
+    }
+    stream.write_all(HTTPS_ONLY).await?;
+    stream.shutdown().await?;
+    // Closing with unread input would reset the connection, and the client might lose the response.
+    tokio::io::copy(&mut stream.take(MAX_HEAD_BYTES as u64), &mut tokio::io::sink()).await?;
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the client sent plain HTTP"))
+}
+
 /// The stream is boxed: it is large, and every future that it passes through
 /// would keep room for it.
 async fn handshake(
@@ -162,7 +180,10 @@ async fn handshake(
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "cannot set TCP_NODELAY");
     }
-    let accepting = acceptor.accept(StallGuard::new(stream, options.write_stall_timeout));
+    let accepting = async {
+        let stream = refuse_plain_http(stream).await?;
+        acceptor.accept(StallGuard::new(stream, options.write_stall_timeout)).await
+    };
     match tokio::time::timeout(options.handshake_timeout, accepting).await {
         Ok(Ok(stream)) => return Some(Box::new(stream)),
         Ok(Err(error)) => debug!(%error, "TLS handshake failed"),

@@ -131,6 +131,10 @@ pub(crate) async fn before_install(target: &Target) -> Report {
         let (skew, round_trip) = tokio::join!(peers::skew(server), peers::round_trip(&address));
         findings.extend(skew);
         findings.push(round_trip);
+        if server.starts_with("http://") {
+            let remedy = "masters serve only HTTPS: use https://, and the API's port (6443 by default)";
+            findings.push(Finding::warn("masters", format!("{server} is a URL without TLS"), remedy));
+        }
     }
     Report::from_iter(findings)
 }

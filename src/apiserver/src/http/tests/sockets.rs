@@ -212,6 +212,17 @@ async fn a_request_may_have_128_headers() {
     }
 }
 
+/// Keeps out a TLS alert that curl and browsers show as garbage.
+#[tokio::test]
+async fn plain_http_is_told_to_use_https() {
+    let server = Server::start(ServerOptions::default()).await;
+    let mut socket = TcpStream::connect(server.address).await.expect("connected");
+    socket.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("sent");
+    let mut response = String::new();
+    tokio::time::timeout(DEADLINE, socket.read_to_string(&mut response)).await.expect("in time").expect("a response");
+    assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("needs https://"), "{response}");
+}
+
 /// Keeps out waiting, without a limit, for a first byte that tells the protocol.
 #[tokio::test]
 async fn heads_that_never_begin_are_cut() {
