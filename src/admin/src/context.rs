@@ -2,13 +2,15 @@
 
 use std::ffi::OsString;
 use std::fmt::Display;
+use std::fs::Metadata;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_kubeconfig::{Kubeconfig, Selected};
 use barque_process::errors::chain;
 use barque_process::{errln, files};
-use barque_settings::Source;
+use barque_settings::{ConfigError, Source};
 
 use crate::document::masters_of;
 use crate::masters::Masters;
@@ -16,6 +18,8 @@ use crate::transport::Transport;
 
 /// Written on every master but a witness; only root can read it.
 const MASTER_KUBECONFIG: &str = "/etc/barque/kubeconfig";
+const DENIED: &str = "permission denied. Run the command with sudo, or get a kubeconfig of your own; \
+                      see docs/operate/access.md";
 
 /// Why a command has no usable kubeconfig.
 #[derive(Debug, thiserror::Error)]
@@ -43,15 +47,31 @@ pub(crate) fn find(named: Option<&Path>, variable: Option<OsString>) -> Vec<Path
     if let Some(path) = named {
         return vec![path.to_owned()];
     }
-    let mut paths: Vec<PathBuf> = match variable.filter(|list| !list.is_empty()) {
-        Some(list) => std::env::split_paths(&list).collect(),
-        None => {
-            let own = std::env::home_dir().map(|home| home.join(".kube").join("config"));
-            vec![own.filter(|path| path.is_file()).unwrap_or_else(|| MASTER_KUBECONFIG.into())]
-        }
-    };
-    paths.retain(|path| path.is_file());
+    if let Some(list) = variable.filter(|list| !list.is_empty()) {
+        return present(std::env::split_paths(&list).collect(), Path::metadata);
+    }
+    let own = std::env::home_dir().map(|home| home.join(".kube").join("config"));
+    let mut paths = present(own.into_iter().chain([PathBuf::from(MASTER_KUBECONFIG)]).collect(), Path::metadata);
+    paths.truncate(1);
     paths
+}
+
+/// Those that are files. Without any, those in a directory that this user may not look into: they may well exist.
+fn present(mut paths: Vec<PathBuf>, metadata: impl Fn(&Path) -> io::Result<Metadata>) -> Vec<PathBuf> {
+    let is_file = |path: &PathBuf| metadata(path).is_ok_and(|it| it.is_file());
+    if paths.iter().any(is_file) {
+        paths.retain(is_file);
+    } else {
+        paths.retain(|path| metadata(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied));
+    }
+    paths
+}
+
+fn read_problem(error: &ConfigError) -> String {
+    match error {
+        ConfigError::File(file) if file.source.kind() == ErrorKind::PermissionDenied => DENIED.to_owned(),
+        other => other.detail(),
+    }
 }
 
 /// The client certificate (PEM) of a kubeconfig's current context. Runs no credential plugin.
@@ -63,7 +83,7 @@ pub(crate) fn merge(paths: &[PathBuf]) -> Result<Kubeconfig, ContextError> {
     let mut merged = Kubeconfig::default();
     for path in paths {
         let wrong = |problem: String| invalid(std::slice::from_ref(path), problem);
-        for source in Source::read_all(path).map_err(|error| wrong(error.detail()))? {
+        for source in Source::read_all(path).map_err(|error| wrong(read_problem(&error)))? {
             let mut next: Kubeconfig = source.parse().map_err(|error| wrong(error.detail()))?;
             barque_kubeconfig::resolve_paths(&mut next, path.parent().unwrap_or(Path::new("")));
             // kubectl writes an empty name when there is none.

@@ -128,6 +128,20 @@ async fn listed_files_are_merged_and_paths_are_relative_to_each() {
     assert_eq!(echo.get(find(Some(&second), list)).await.unwrap()["authorization"], "Bearer second");
 }
 
+/// Keeps out "there is no kubeconfig" for a user who only lacks sudo. Tests may run as root, whom no mode stops.
+#[test]
+fn a_kubeconfig_that_may_not_be_read_is_not_called_absent() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (readable, hidden, missing) = (file.path().to_owned(), PathBuf::from("hidden"), file.path().join("missing"));
+    let metadata = |path: &Path| -> io::Result<Metadata> {
+        if path == hidden { Err(ErrorKind::PermissionDenied.into()) } else { path.metadata() }
+    };
+    assert_eq!(present(vec![missing, hidden.clone()], metadata), [hidden.as_path()]);
+    assert_eq!(present(vec![hidden.clone(), readable], metadata), [file.path()]);
+    let denied = files::FileError { action: "read", path: hidden, source: ErrorKind::PermissionDenied.into() };
+    assert!(read_problem(&denied.into()).contains("sudo"));
+}
+
 #[test]
 fn a_parse_error_does_not_quote_the_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
