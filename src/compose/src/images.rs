@@ -245,6 +245,11 @@ impl Inspection {
     /// The label of its Pod.
     pub const LABEL: &'static str = compose::INSPECT;
 
+    /// The services that run the image.
+    pub fn services(&self) -> &[String] {
+        &self.services
+    }
+
     /// A Pod with which any node gets and describes the image of a container.
     pub fn pod_for(container: &Value) -> Value {
         inspecting_pod(&json!({"containers": [container]}), None)

@@ -16,6 +16,7 @@ mod progress;
 mod puller;
 mod records;
 mod reference;
+mod refusal;
 pub mod saved;
 pub mod shipped;
 mod store;

@@ -232,7 +232,7 @@ impl Puller {
                 Err(error) => return Err(error),
             }
         }
-        Err(Error::Engine(refusals.join("; ")))
+        Err(Error::Engine(crate::refusal::explain(refusals.join("; "))))
     }
 
     /// Closes the intents of pulls that failed, were cancelled, or died with an agent.

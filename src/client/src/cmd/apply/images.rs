@@ -1,13 +1,20 @@
-//! Has the cluster's nodes describe the images of a Compose project.
+//! Has the cluster's nodes describe the images of a Compose project, and warns of images that they cannot get.
 
+use barque_admin::images::Resolution;
 use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteError};
+use barque_api::hooks::name;
 use barque_compose::{Images, Inspection};
 use barque_process::errln;
 use futures::StreamExt as _;
 use reqwest::Method;
 
-use crate::cmd::release::prepull::probe::{self, CONCURRENCY, Outcome};
+use super::containers;
+use super::sources::Manifests;
+use super::tags::{Lookup, tag};
+use crate::cmd::release::cluster::Cluster;
+use crate::cmd::release::hooks::inputs::namespace_of;
+use crate::cmd::release::prepull::probe::{self, CONCURRENCY, Outcome, SLOW};
 
 /// Adds to `images` what the nodes say. An image that cannot be read gets a warning, and does not stop the apply:
 /// the rollout reports it too, and a rollback may be asked for.
@@ -56,9 +63,30 @@ pub async fn inspect(
             }
         };
         let (image, why) = (&inspection.image, why.replace(char::is_control, " "));
-        errln!("Warning: cannot read the VOLUME and HEALTHCHECK of {image}: {why}. Apply again once that is fixed.");
+        errln!(
+            "Warning: cannot read the VOLUME and HEALTHCHECK of {image} for {}: {why}. Apply again once that is fixed.",
+            inspection.services().join(", ")
+        );
     }
     Ok(())
+}
+
+/// Warns of the images in applied manifests that neither a node nor a registry has. It is silent if the cluster cannot
+/// tell soon: the apply has succeeded, and the rollout reports such an image too.
+pub async fn warn_of_missing(cluster: &Cluster, manifests: &Manifests) {
+    let objects = manifests.objects.as_slice();
+    let namespace = manifests.namespace.as_deref().unwrap_or(cluster.remote.namespace());
+    let lookup = Lookup { namespace, objects, live: &[], pull: false };
+    let Ok(Ok(resolved)) = tokio::time::timeout(SLOW, lookup.resolve(&cluster.remote, objects)).await else { return };
+    for ((place, full), query, resolution) in resolved {
+        let Resolution::Unavailable(why) = resolution else { continue };
+        let users = objects.iter().filter(|object| {
+            namespace_of(object, namespace) == place
+                && containers::all(object).any(|container| tag(container).as_ref() == Some(&full))
+        });
+        let users = users.map(name).collect::<Vec<_>>().join(", ");
+        cluster.relay(format!("Warning: cannot get {} for {users}: {why}", query.image).replace(char::is_control, " "));
+    }
 }
 
 async fn run(remote: &Remote, pods: &str, inspection: &Inspection) -> Result<Outcome, RemoteError> {

@@ -158,7 +158,12 @@ async fn apply(
         (false, _) => ", unchanged",
     };
     cluster.note(format!("Release {namespace}/{name}: revision {revision}{remark}."));
-    first.finish(&plan, &recorded.id, recorded.created && changes_objects(&applied)).await
+    let is_own = recorded.created && changes_objects(&applied);
+    // A project's images have been inspected, and a wait shows what the nodes say.
+    if is_own && manifests.project.is_none() && !request.watch.wait {
+        images::warn_of_missing(cluster, manifests).await;
+    }
+    first.finish(&plan, &recorded.id, is_own).await
 }
 
 /// Without the hooks for rollbacks and deletions, which kubectl would start at once.
