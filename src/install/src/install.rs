@@ -358,6 +358,9 @@ async fn print_summary(admin: &Remote) {
     if let Ok(status) = api::status(admin).await {
         let advice = if status.voters < 3 { " High availability needs three." } else { "" };
         outln!("\nVoting masters: {}, of which {} may fail.{advice}", status.voters, status.tolerates);
+        if status.voters == 2 {
+            outln!("Add the third master now: until then, the loss of either machine stops the API.");
+        }
     }
     outln!("The administrator's kubeconfig is {MASTER_DIR}/kubeconfig.");
 }

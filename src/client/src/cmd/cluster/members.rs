@@ -35,6 +35,8 @@ use crate::cmd::remedy::{Remedy, relayed};
 const MAX_SHOWN: usize = 50;
 /// For masters that the first one does not reach.
 const OTHERS_PATIENCE: Duration = Duration::from_secs(10);
+/// No finding: one server is a way to start, and only more machines would end it.
+const SINGLE_VOTER: &str = "There is one voting master: the cluster does not survive the loss of that machine.\n";
 
 /// What makes `status` fail.
 #[derive(Debug, Args)]
@@ -286,7 +288,7 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
     let Reply { body: mut survival, mut json, .. } = remote.call(GetSurvival {}).await?;
     let cluster = status(remote, production).await?;
     let single = single_endpoint(remote.server(), &cluster.json).await;
-    let mut above = String::new();
+    let mut above = String::from(if cluster.body.cluster.voters == 1 { SINGLE_VOTER } else { "" });
     if let Some(line) = cluster.body.health.as_ref().and_then(|health| health.summary.get(&Area::Storage)) {
         let _ = writeln!(above, "{line}.");
         json["storage"] = json!(line);
@@ -431,6 +433,7 @@ fn status_text(status: &ClusterStatus, findings: &[Finding]) -> String {
         "{} of {} voters respond, quorum is {}: {} more can fail.",
         status.reachable, status.voters, status.needed, status.tolerates
     );
+    out.extend((status.voters == 1).then_some(SINGLE_VOTER));
     out.push('\n');
     let head = "ID,NAME,ROLE,ZONE,APPLIED,LAG,DISK FREE,SYNC,ROUND TRIP,VERSION,LEVEL,ADDRESS";
     let mut rows = vec![head.split(',').map(ToOwned::to_owned).collect::<Vec<_>>()];
@@ -627,6 +630,7 @@ mod tests {
         assert!(lines[5].contains("follower (silent)"), "{text}");
         assert_eq!(lines[6..], ["! m2 does not answer", "  fix: start it"]);
         assert!(lines.iter().all(|line| line.len() < 140), "{text}");
+        assert!(status_text(&ClusterStatus { voters: 1, ..status.clone() }, &[]).contains(SINGLE_VOTER));
         let mut hint = Finding::new(Area::Nodes, "n1 flaps", "wait").coded("NodeUnreliable", Severity::Info);
         hint.advisory = true;
         assert!(status_text(&status, &[hint]).ends_with("! n1 flaps\n  fix: wait\n  advisory: --check ignores it\n"));
