@@ -7,6 +7,7 @@ mod ceph;
 mod distance;
 mod expired;
 mod ingress_failover;
+mod one_server;
 mod overlap;
 mod publish;
 mod restore;
