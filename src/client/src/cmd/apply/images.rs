@@ -64,7 +64,8 @@ pub async fn inspect(
         };
         let (image, why) = (&inspection.image, why.replace(char::is_control, " "));
         errln!(
-            "Warning: cannot read the VOLUME and HEALTHCHECK of {image} for {}: {why}. Apply again once that is fixed.",
+            "Warning: cannot read the VOLUME and HEALTHCHECK of {image}: {why}. Apply again once that is fixed. \
+             It is the image of {}.",
             inspection.services().join(", ")
         );
     }
