@@ -6,6 +6,7 @@ mod backups;
 mod copies;
 mod forget;
 mod images;
+pub(crate) mod import;
 mod list;
 mod restore;
 mod review;

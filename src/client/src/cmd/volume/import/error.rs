@@ -1,0 +1,1 @@
+//! INTERFACE ONLY: `pub enum ImportError` is a `thiserror::Error`, Send + Sync.
