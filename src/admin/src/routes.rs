@@ -23,7 +23,7 @@ use crate::settings::{Accepted, Change, Confirmation, Overview};
 use crate::timeline::Timeline;
 use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
 use crate::volume_copies::{VolumeCopy, VolumeCopyList};
-use crate::volumes::{Adoption, CephImageList, CheckMove, VolumeList};
+use crate::volumes::{Adoption, CephImageList, CheckMove, ImportPlace, ImportPlan, ImportProgress, VolumeList};
 
 routes! {
     /// The CA certificates, PEM.
@@ -170,6 +170,14 @@ routes! {
     CopyVolume { name: String } body: Move = POST "/volumes/{name}/copy" => 200 Raw, Url, IfNotExecuted;
     /// Deletes the directory that a move leaves behind, with the same response.
     CleanUpVolume { name: String } body: Move = POST "/volumes/{name}/cleanup" => 200 Raw, Url, IfNotExecuted;
+    /// Changes nothing, and chooses the node for new claims. As for the next, the handler authorizes by the namespace.
+    #[non_exhaustive]
+    CheckVolumeImport { namespace: String } body: ImportPlan =
+        POST "/volume-imports/{namespace}" => 200 ImportPlace, Authenticated, Always;
+    /// Passes a chunk of [an import](barque_api::volume_import) on to the claim's node. An empty one asks for the progress.
+    #[non_exhaustive]
+    WriteVolumeImport { namespace: String, claim: String, uid: String, attempt: u64, offset: u64 } body: Raw =
+        PUT "/volume-imports/{namespace}/{claim}" => 200 ImportProgress, Authenticated, Always;
 
     /// Which RBD images the cluster may write to. Nodes have no role that would grant the URL.
     #[non_exhaustive]

@@ -64,6 +64,63 @@ pub enum Progress {
     },
 }
 
+/// The body of `POST /barque/v1/volume-imports/NAMESPACE`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ImportPlan {
+    /// They all get one node.
+    pub claims: Vec<PlannedClaim>,
+    /// It must be this one.
+    pub node: Option<String>,
+    /// It must be one of these.
+    pub allowed: Option<Vec<String>>,
+}
+
+/// A claim that is to be filled.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PlannedClaim {
+    /// As it is stored, or would be.
+    pub claim: serde_json::Map<String, serde_json::Value>,
+    /// The room that its files take.
+    pub bytes: u64,
+}
+
+/// The response to that.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ImportPlace {
+    /// Of those that can take the claims, the one with the most room.
+    pub node: String,
+}
+
+impl ImportPlace {
+    /// On this node.
+    pub fn new(node: String) -> Self {
+        Self { node }
+    }
+}
+
+/// The response to `PUT /barque/v1/volume-imports/NAMESPACE/CLAIM`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ImportProgress {
+    /// How much of the stream the node has taken. A chunk that it has not taken is sent again.
+    pub offset: u64,
+    /// The files are verified and in place.
+    pub is_done: bool,
+}
+
+impl ImportProgress {
+    /// As the node reports it.
+    pub fn new(offset: u64, is_done: bool) -> Self {
+        Self { offset, is_done }
+    }
+}
+
 /// The response to `POST /barque/v1/ceph/adoption`: the state before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -46,6 +46,7 @@ pub mod uniqueness;
 pub mod validation;
 pub mod volume_copies;
 pub mod volume_dumps;
+pub mod volume_import;
 pub mod volume_move;
 pub mod volume_properties;
 pub mod volume_restore;

@@ -5,6 +5,7 @@
 //! A volume's data passes through the master, and never reaches the client.
 
 mod agents;
+mod import;
 mod list;
 mod locate;
 mod steps;
@@ -41,12 +42,13 @@ pub struct VolumePaths {
     pipeline: Arc<Pipeline>,
     nodes: Arc<NodeStreams>,
     operations: Operations,
+    connections: import::Connections,
 }
 
 impl VolumePaths {
     /// Reaches agents through `nodes`.
     pub fn new(pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>, operations: Operations) -> Self {
-        Self { pipeline, nodes, operations }
+        Self { pipeline, nodes, operations, connections: import::Connections::default() }
     }
 
     /// Adds the routes.
@@ -56,6 +58,8 @@ impl VolumePaths {
         router.route(paths, Self::check);
         router.route_raw(paths, Self::copy);
         router.route_raw(paths, Self::clean_up);
+        router.route(paths, Self::check_import);
+        router.route(paths, Self::write_import);
     }
 
     async fn list(&self, _: &User, _: ListVolumes) -> Result<VolumeList, StatusError> {

@@ -23,21 +23,27 @@ use super::locate::on_node;
 /// Chunks between the source and the target.
 const QUEUED_CHUNKS: usize = 8;
 
+/// Where a node keeps volumes, if it can take one and run its Pods.
+pub fn directory_of(node: &Object) -> Result<&str, StatusError> {
+    let refuse = |why: &str| StatusError::bad_request(format!("node {} {why}", node.name()));
+    let directory = node.annotation(DIRECTORY).filter(|path| !path.is_empty());
+    let directory = directory.ok_or_else(|| refuse("does not offer volumes"))?;
+    if !node.has_condition("Ready", "True") {
+        return Err(refuse("is not Ready"));
+    }
+    if node.get(&["spec", "unschedulable"]).and_then(Value::as_bool) == Some(true) {
+        return Err(refuse("is cordoned, so the volume's Pods could not start there"));
+    }
+    Ok(directory)
+}
+
 /// The move of a volume to `target`, still without its source's identity.
 pub fn plan(volume: &Object, target: &Object, id: String) -> Result<Move, StatusError> {
     let (from, to) = (node_volumes::node(volume).unwrap_or_default(), target.name());
-    let refuse = |why: &str| StatusError::bad_request(format!("node {to} {why}"));
-    let directory = target.annotation(DIRECTORY).filter(|path| !path.is_empty());
-    let directory = directory.ok_or_else(|| refuse("does not offer volumes"))?;
     if from == to {
-        return Err(refuse("already has the volume"));
+        return Err(StatusError::bad_request(format!("node {to} already has the volume")));
     }
-    if !target.has_condition("Ready", "True") {
-        return Err(refuse("is not Ready"));
-    }
-    if target.get(&["spec", "unschedulable"]).and_then(Value::as_bool) == Some(true) {
-        return Err(refuse("is cordoned, so the volume's Pods could not start there"));
-    }
+    let directory = directory_of(target)?;
     Ok(Move {
         id,
         attempt: 0,

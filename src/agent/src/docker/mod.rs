@@ -36,6 +36,7 @@ pub mod teardown;
 mod throttle;
 mod usage;
 mod volume_copies;
+mod volume_imports;
 mod worker;
 
 use std::any::Any;
@@ -601,6 +602,7 @@ impl PodRuntime for DockerRuntime {
             (self.shared.engine.data_dir.clone(), self.tasks.clone(), self.shutdown.clone());
         let routes = backups::add(routes, Arc::clone(&self), Arc::clone(&allowed));
         let routes = volume_copies::add(routes, Arc::clone(&self), Arc::clone(&allowed));
+        let routes = volume_imports::add(routes, Arc::clone(&self), Arc::clone(&allowed));
         let routes = cached_images::add(routes, Arc::clone(&self), Arc::clone(&allowed));
         let routes = shipped::add(routes, Arc::clone(&self), Arc::clone(&allowed));
         let check_idle = Arc::new(move |name: &str| self.check_idle(name));

@@ -4,6 +4,7 @@ use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolumeClaimSpec;
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
 use barque_api::node_volumes::{DIRECTORY, ENFORCE_SIZE, FINALIZER, NODE, PROVISIONER};
+use barque_api::volume_import::Import;
 use barque_api::volume_restore::{self, Phase, Restore, SOURCE_GROUP, SOURCE_KIND};
 use barque_runtime::{EventNote, EventType, Reconcile, ReconcileContext, Snapshot};
 use serde_json::{Value, json};
@@ -24,7 +25,12 @@ pub fn provision(
     if !is_due(&context.snapshot, claim, &class.value) {
         return Reconcile::done();
     }
-    let selected = claim.record.object().annotation(SELECTED_NODE);
+    let import = Import::of(claim.record.object());
+    if import.as_ref().is_some_and(|import| import.filled.is_none()) {
+        let why = "the import of its files has not ended; wait for it, repeat its command, or delete the claim";
+        return failed(claim, class, why);
+    }
+    let selected = import.as_ref().map(|import| &*import.node).or(claim.record.object().annotation(SELECTED_NODE));
     let restore = match restore_of(context, claim, spec) {
         Ok(restore) => restore,
         Err(why) => return failed(claim, class, why),
@@ -59,8 +65,11 @@ pub fn provision(
             format!("node {node:?} does not offer volumes")
         };
         let mut reconcile = failed(claim, class, &why);
-        let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
-        reconcile.writes.push(patched(CLAIMS, &claim.record, patch));
+        // No other node has the imported files.
+        if import.is_none() {
+            let patch = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
+            reconcile.writes.push(patched(CLAIMS, &claim.record, patch));
+        }
         return reconcile;
     };
     let hostname = place.object().label("kubernetes.io/hostname").unwrap_or(node);
@@ -74,6 +83,10 @@ pub fn provision(
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [hostname]});
     let terms = json!([{"matchExpressions": [on_node]}]);
     volume.set(&["spec", "nodeAffinity"], json!({"required": {"nodeSelectorTerms": terms}}));
+    if import.is_some() {
+        // It has data, so no agent may create it empty.
+        volume.remove(&["metadata", "annotations", UNUSED]);
+    }
     if let Some(restore) = restore {
         volume = restore.applied_to(&volume);
     }

@@ -79,6 +79,26 @@ fn a_claim_gets_a_directory_of_the_node_that_its_pod_was_given() {
 }
 
 #[test]
+fn a_claim_gets_no_volume_until_its_import_has_filled_it() {
+    let mut cluster = cluster();
+    claim(&mut cluster, "c", json!({}));
+    let record = |cluster: &mut Cluster, import: Value| {
+        let annotations = json!({barque_api::volume_import::IMPORT: import.to_string()});
+        cluster.patch(CLAIMS, "default", "c", json!({"metadata": {"annotations": annotations}}));
+        cluster.settle();
+    };
+    record(&mut cluster, json!({"attempt": 1, "node": "n1"}));
+    select(&mut cluster, "c", "n1");
+    assert_eq!((phase(&cluster, "c").as_str(), cluster.objects(VOLUMES).len()), ("Pending", 0));
+    select(&mut cluster, "c", "elsewhere");
+    let uid = cluster.object(CLAIMS, "default", "c").unwrap().uid().to_owned();
+    record(&mut cluster, json!({"attempt": 1, "node": "n1", "filled": uid}));
+    let made = volume(&cluster);
+    assert_eq!((node_volumes::node(&made), made.annotation(node_volumes::UNUSED)), (Some("n1"), None));
+    assert_eq!(phase(&cluster, "c"), "Bound");
+}
+
+#[test]
 fn only_new_volumes_of_a_class_that_opts_in_get_a_limit() {
     let mut cluster = cluster();
     for (name, value) in [("before", Value::Null), ("after", json!("true")), ("mistyped", json!("yes"))] {

@@ -1,4 +1,4 @@
-//! The copy of a volume on the target of a move.
+//! The copy of a volume on the target of a move, or of an import.
 //!
 //! It is written beside its final place, and renamed once it is verified. A receipt, written
 //! before that, says which move and attempt made it. A directory without the receipt of
@@ -13,9 +13,12 @@ use std::path::{Path, PathBuf};
 use super::{quota, receipt_of, remove, remove_directory, sibling, sync_parent};
 use crate::volumes::node_local;
 
+/// The end of the name of a copy that is being written.
+pub(super) const PARTIAL: &str = "partial";
+
 /// One attempt of a move, on its target.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(crate) struct Target {
     pub data_dir: PathBuf,
     /// The volume's final place.
     pub path: PathBuf,
@@ -36,7 +39,7 @@ pub(super) fn check_vacant(path: &Path) -> io::Result<()> {
 impl Target {
     /// Where the copy is written.
     pub fn staging(&self) -> PathBuf {
-        sibling(&self.path, "partial")
+        sibling(&self.path, PARTIAL)
     }
 
     /// The attempt of this move that has put a copy in place.

@@ -3,7 +3,8 @@
 
 pub(crate) mod archive;
 pub(crate) mod copies;
-mod copy;
+pub(crate) mod copy;
+pub(crate) mod import;
 pub(super) mod quota;
 pub(crate) mod restore;
 pub(crate) mod service;

@@ -80,7 +80,9 @@ fn failed(error: io::Error) -> Status {
     Status::failed_precondition(error.to_string())
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?.map_err(failed)
 }
 
@@ -188,12 +190,10 @@ async fn receive_volume(
     blocking(move || target.commit()).await
 }
 
-impl Service {
-    fn target(&self, target: MoveTarget) -> Result<Target, Status> {
-        let (data_dir, volume) = (self.data_dir.clone(), target.volume.unwrap_or_default());
-        let path = place(&data_dir, &volume)?;
-        Ok(Target { data_dir, path, limit: volume.limit_bytes, move_id: target.move_id, attempt: target.attempt })
-    }
+pub(crate) fn target_of(data_dir: &Path, target: MoveTarget) -> Result<Target, Status> {
+    let (data_dir, volume) = (data_dir.to_owned(), target.volume.unwrap_or_default());
+    let path = place(&data_dir, &volume)?;
+    Ok(Target { data_dir, path, limit: volume.limit_bytes, move_id: target.move_id, attempt: target.attempt })
 }
 
 #[tonic::async_trait]
@@ -294,7 +294,7 @@ impl AgentVolumes for Service {
         let Kind::Target(target) = next_part(&mut input).await.map_err(failed)? else {
             return Err(Status::invalid_argument("the first message must name the volume"));
         };
-        let target = self.target(target)?;
+        let target = target_of(&self.data_dir, target)?;
         let lock = VolumeLock::take(&target.path)?;
         let stop = self.shutdown.child_token();
         let _stop_on_drop = stop.clone().drop_guard();
@@ -334,7 +334,7 @@ impl AgentVolumes for Service {
 
     async fn discard_copy(&self, request: Request<MoveTarget>) -> Result<Response<VolumeDone>, Status> {
         self.allowed.admit(&request)?;
-        let target = self.target(request.into_inner())?;
+        let target = target_of(&self.data_dir, request.into_inner())?;
         let lock = VolumeLock::take(&target.path)?;
         let discard = move || {
             let _lock = lock;
