@@ -81,7 +81,7 @@ impl RemoteCommand {
             Self::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
             Self::Status(args) => runtime()?.block_on(status::run(args)),
             Self::Cluster(args) => runtime()?.block_on(cluster::run(args)),
-            Self::Volume(args) => Ok(runtime()?.block_on(volume::run(args))?),
+            Self::Volume(args) => run_to_end(runtime()?, volume::run(args)),
             Self::Image(args) => Ok(runtime()?.block_on(image::run(args))?),
         }
     }

@@ -1,4 +1,4 @@
-//! `barque volume`: a StatefulSet's claim is listed, moved to another node, and abandoned there.
+//! `barque volume`: a StatefulSet's claim is imported, or listed, moved to another node, and abandoned there.
 
 use barque_tests::wait::eventually_by_command;
 
@@ -86,4 +86,28 @@ async fn a_claim_moves_with_its_data_and_is_abandoned_with_its_node() {
     runs_on(&node, "h1").await;
     assert_eq!(node.exec("db-0", "ls -A /data").await.ok(), "");
     assert!(volume(&node, "abandon --node h2 --yes").await.ok().contains("No claim"));
+}
+
+/// The guides for k3s and Swarm pipe an archive into the command.
+#[tokio::test]
+async fn a_pod_starts_only_on_a_whole_import() {
+    let Some(hosts) = Hosts::launch(Plan::new(&[Role::MasterAndNode, Role::Node])).await else { return };
+    let node = Node { hosts };
+    let on_host = |script: &str| script.replace("/data", "~/files");
+    let prepare = format!("mkdir -m 700 /data; chown 70:70 /data; {WRITE}; tar --numeric-owner -Scf ~/files.tar .");
+    node.sh(&on_host(&prepare)).await.ok();
+    let barque = barque_tests::process::barque().display().to_string();
+    let import = |archive: &str| format!("{archive} | '{barque}' volume import {CLAIM} - --size 2Gi --node h2");
+
+    assert!(node.sh(&import("head -c 1200000 ~/files.tar")).await.fails().contains("is incomplete"));
+    node.kubectl().apply(&stateful_set().to_string()).await;
+    let events = "/api/v1/namespaces/default/events";
+    node.wait_at(events, "say why the Pod waits", |found| found.to_string().contains("has not ended")).await;
+
+    node.sh(&import("cat ~/files.tar")).await.ok();
+    runs_on(&node, "h2").await;
+    let describe = DESCRIBE.replace("%N", "%n");
+    assert_eq!(node.exec("db-0", &describe).await.ok(), node.sh(&on_host(&describe)).await.ok());
+    node.exec("db-0", "test $(du -k /data/sparse | cut -f1) -lt 10000").await.ok();
+    assert!(node.sh(&import("cat ~/files.tar")).await.fails().contains("has a volume already"));
 }

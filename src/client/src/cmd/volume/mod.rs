@@ -1,4 +1,4 @@
-//! `barque volume`: lists, moves and abandons node-local volumes, and backs claims up.
+//! `barque volume`: lists, imports, moves and abandons node-local volumes, and backs claims up.
 
 mod abandon;
 mod adopt;
@@ -10,6 +10,8 @@ pub(crate) mod import;
 mod list;
 mod restore;
 mod review;
+
+use std::error::Error;
 
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_api::node_volumes;
@@ -35,6 +37,8 @@ pub struct VolumeArgs {
 enum VolumeAction {
     /// List node-local volumes with their usage, and whether their size is enforced, and the copies that are out of service.
     List(list::ListArgs),
+    /// Copy a directory, a tar archive or a Docker volume into a new node-local claim.
+    Import(import::command::ImportArgs),
     /// Move a claim's data to another node. Its Pods are stopped for the copy.
     Move(MoveArgs),
     /// Delete the claims of a dead node, so that StatefulSets recreate them empty elsewhere.
@@ -90,10 +94,11 @@ fn object_name(text: &str) -> Result<String, String> {
 }
 
 /// Runs a subcommand.
-pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<(), VolumeError> {
+pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<(), Box<dyn Error>> {
     let remote = Remote::open(&remote)?;
-    match action {
+    let result = match action {
         VolumeAction::List(args) => list::run(&remote, &args, output).await,
+        VolumeAction::Import(args) => return Ok(import::command::run(&remote, args, output).await?),
         VolumeAction::Move(args) => move_claim(&remote, &args, output).await,
         VolumeAction::Abandon(args) => abandon::run(&remote, &args, output).await,
         VolumeAction::Backups(args) => backups::list(&remote, &args, output).await,
@@ -107,7 +112,8 @@ pub async fn run(VolumeArgs { remote, output, action }: VolumeArgs) -> Result<()
         VolumeAction::Accept(args) => review::accept(&remote, &args, output).await,
         VolumeAction::Adopt(args) => adopt::run(&remote, &args, output).await,
         VolumeAction::Images(args) => images::run(&remote, &args, output).await,
-    }
+    };
+    Ok(result?)
 }
 
 async fn move_claim(remote: &Remote, args: &MoveArgs, output: Output) -> Result<(), VolumeError> {
