@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
-use barque_pki::{Authority, CertificatePaths, Subject, inspect};
+use barque_pki::{Authority, CertificatePaths, LOOPBACK_NAMES, Subject, inspect};
 use barque_process::tick;
 use barque_process::{errors, files};
 use barque_raft::{MemberRole, RaftStore, feature_level, is_removed};
@@ -97,10 +97,13 @@ impl MasterNames {
 
     /// From the addresses of the Service `kubernetes` and the masters' own names, at a feature level.
     pub fn new(service_addresses: &[String], hosts: &[String], level: u32) -> Self {
-        let service = Subject::master(0, service_addresses).alternative_names;
+        // Nodes of a cluster on one machine have loopback names, which must not make their certificates due.
+        let shared = Subject::master(0, service_addresses).alternative_names.into_iter();
+        let (loopback, service): (Vec<String>, Vec<String>) =
+            shared.partition(|name| LOOPBACK_NAMES.contains(&name.as_str()));
+        let hosts = hosts.iter().chain(&loopback).map(|name| canonical(name));
         // Older masters verify an agent by its IP address, which it may share with a master.
-        let hosts =
-            hosts.iter().map(|name| canonical(name)).filter(|name| level >= LEVEL || name.parse::<IpAddr>().is_err());
+        let hosts = hosts.filter(|name| level >= LEVEL || name.parse::<IpAddr>().is_err());
         Self { service: service.iter().map(|name| canonical(name)).collect(), hosts: hosts.collect() }
     }
 
@@ -182,6 +185,8 @@ mod tests {
             "lb.example.com",
             "::ffff:10.0.0.1",
             "2001:DB8:0::1",
+            "localhost",
+            "::1",
         ] {
             assert!(names.contains(name), "{name}");
         }
@@ -195,5 +200,6 @@ mod tests {
         let subject = Subject::node("kubernetes", &["10.0.0.1", "172.20.0.1", "lb.example.com", "n"].map(String::from));
         assert_eq!(reserved(LEVEL - 1).strip(subject.clone()).alternative_names, ["10.0.0.1", "n"]);
         assert_eq!(reserved(LEVEL).strip(subject).alternative_names, ["n"]);
+        assert!(!reserved(LEVEL - 1).contains("127.0.0.1") && !reserved(LEVEL).is_service_name("127.0.0.1"));
     }
 }

@@ -90,6 +90,9 @@ impl CertificatePaths {
     }
 }
 
+/// The names in every master's certificate by which a client calls its own machine.
+pub const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
 /// What a certificate shall say.
 #[derive(Debug, Clone)]
 pub struct Subject {
@@ -104,13 +107,14 @@ pub struct Subject {
 impl Subject {
     /// A master that is reached under the given names and addresses, and by
     /// Pods as the Service `kubernetes`: at its usual address, if another one is
-    /// not given.
+    /// not given. Through an SSH tunnel it is reached under the [`LOOPBACK_NAMES`].
     #[must_use]
     pub fn master(id: u64, alternative_names: &[String]) -> Self {
         let service =
             ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
         let mut names: Vec<String> = [MASTER_SERVER_NAME].into_iter().chain(service).map(str::to_owned).collect();
         names.extend(ServicesConfig::default().api_address());
+        names.extend(LOOPBACK_NAMES.map(str::to_owned));
         names.extend(alternative_names.iter().filter(|name| !names.contains(name)).cloned().collect::<Vec<_>>());
         Self { name: format!("barque:master:{id}"), group: "system:masters", alternative_names: names }
     }
@@ -139,11 +143,17 @@ impl Subject {
         Self { name: FRONT_PROXY.into(), group: "system:masters", alternative_names: Vec::new() }
     }
 
-    /// Of a certificate that was issued here before.
+    /// Of a certificate that was issued here before. A master's gains the [`LOOPBACK_NAMES`].
     #[must_use]
     pub fn again(old: &Inspected) -> Option<Self> {
         let group = ["system:masters", "system:nodes"].into_iter().find(|group| *group == old.organization)?;
-        Some(Self { name: old.name.clone(), group, alternative_names: old.names.clone() })
+        let mut alternative_names = old.names.clone();
+        // A witness is in the masters' group too, but lacks their shared name.
+        if group == "system:masters" && old.names.iter().any(|name| name == MASTER_SERVER_NAME) {
+            let loopback = LOOPBACK_NAMES.map(str::to_owned);
+            alternative_names.extend(loopback.into_iter().filter(|name| !old.names.contains(name)));
+        }
+        Some(Self { name: old.name.clone(), group, alternative_names })
     }
 
     /// An administrator.

@@ -180,6 +180,12 @@ mod tests {
         let found = first(&pem).unwrap();
         assert_eq!((found.name.as_str(), found.organization.as_str()), ("barque:master:7", "system:masters"));
         assert!(found.names.contains(&"10.0.0.1".to_owned()) && found.names.contains(&"a.example".to_owned()));
+        assert!(crate::LOOPBACK_NAMES.iter().all(|name| found.names.contains(&(*name).to_owned())));
+        // An earlier version's master gains them, and a witness does not.
+        for (name, count) in [(crate::MASTER_SERVER_NAME, 4), ("witness", 1)] {
+            let old = Inspected { names: vec![name.to_owned()], ..first(&pem).unwrap() };
+            assert_eq!(Subject::again(&old).unwrap().alternative_names.len(), count, "{name}");
+        }
         let key = std::fs::read(&paths.key).unwrap();
         assert!(is_pair(pem.as_bytes(), &key));
         assert!(!is_pair(authority.certificate_pem.as_bytes(), &key) && !is_pair(b"x", b"y"));
