@@ -270,9 +270,9 @@ impl Firewall {
     /// only for the Pod network: Pods on a Docker network work without them.
     pub async fn open_iptables(&mut self) -> Result<(), NetworkError> {
         let generation = self.foreign_generation();
-        let mut result = self.iptables.ensure(generation).await;
+        let mut result = self.iptables.open(generation).await;
         if self.reserved().iter().any(|range| range.addr().is_ipv6()) {
-            result = result.and(self.ip6tables.ensure(generation).await);
+            result = result.and(self.ip6tables.open(generation).await);
         }
         self.iptables_failures = if result.is_ok() { 0 } else { self.iptables_failures.saturating_add(1) };
         if let (Err(error), 1) = (&result, self.iptables_failures) {
