@@ -51,6 +51,13 @@ pub fn is_private(address: IpAddr) -> bool {
     }
 }
 
+/// Whether traffic to an address is taken to cross a public network. The ranges for documentation
+/// stand for such addresses. That for benchmarks (RFC 2544), which local clusters use, does not.
+pub fn is_public(address: IpAddr) -> bool {
+    let is_for_benchmarks = matches!(address, IpAddr::V4(v4) if matches!(v4.octets(), [198, 18 | 19, ..]));
+    !is_private(address) && can_be_external(address) && !is_for_benchmarks
+}
+
 /// Whether an address can name one machine to others. A private one can: NAT also
 /// joins private networks.
 pub fn can_be_external(address: IpAddr) -> bool {
@@ -74,10 +81,11 @@ mod tests {
     #[test]
     fn addresses_are_classified() {
         for private in ["10.0.0.1", "172.31.0.1", "192.168.1.1", "100.127.0.1", "127.0.0.1", "fd00::1", "fe80::1"] {
-            assert!(is_private(ip(private)), "{private}");
+            assert!(is_private(ip(private)) && !is_public(ip(private)), "{private}");
         }
         for public in ["100.128.0.1", "172.32.0.1", "198.18.0.1", "198.51.100.1", "2001:db8::1"] {
             assert!(!is_private(ip(public)) && can_be_external(ip(public)), "{public}");
+            assert_eq!(is_public(ip(public)), public != "198.18.0.1", "{public}");
         }
         for special in ["0.0.0.0", "127.0.0.1", "169.254.0.1", "224.0.0.1", "255.255.255.255", "::", "::ffff:10.0.0.1"]
         {

@@ -3,8 +3,15 @@
 use super::{Health, Severity};
 
 /// The other info findings have always failed the check, and scripts wait for them to end.
-const HINTS: [&str; 6] =
-    ["BackupsLeftBehind", "DataOutsideClaims", "FailoverBlocked", "NodeUnreliable", "PortNotServed", "VolumeCopy"];
+const HINTS: [&str; 7] = [
+    "BackupsLeftBehind",
+    "DataOutsideClaims",
+    "FailoverBlocked",
+    "NodeUnreliable",
+    "PodTrafficPublic",
+    "PortNotServed",
+    "VolumeCopy",
+];
 /// These mean no outage unless they are critical, as when a workload has no replica left.
 const EARLY_WARNINGS: [&str; 8] = [
     "NoCapacity",

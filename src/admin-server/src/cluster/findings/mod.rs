@@ -4,6 +4,7 @@
 mod agent_paths;
 mod api;
 mod certificates;
+mod clear_text;
 mod conditions;
 mod failover;
 mod handshakes;
@@ -183,6 +184,7 @@ impl ClusterPaths {
                 health.findings.extend(barque_ceph_volumes::health::node_key_findings(&snapshot));
             }
             health.findings.extend(barque_ceph_volumes::health::node_findings(&snapshot, ceph.is_some()));
+            health.findings.extend(clear_text::finding(&snapshot, &self.config));
             health.findings.extend(mounts::findings(&snapshot));
             health.findings.extend(failover::blocked(&snapshot));
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));
