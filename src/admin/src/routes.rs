@@ -98,6 +98,14 @@ routes! {
     /// Makes a learner a voter.
     PromoteMember { member: String } =
         POST "/cluster/members/{member}/promote" => 200 ChangedMember, Url, IfNotExecuted;
+    /// Takes the restart lock for a member that its own machine is about to restart.
+    #[non_exhaustive]
+    TakeRestartLock { member: String } =
+        POST "/cluster/members/{member}/restart-lock" => 200 ChangedMember, Url, Always;
+    /// Releases it.
+    #[non_exhaustive]
+    ReleaseRestartLock { member: String } =
+        DELETE "/cluster/members/{member}/restart-lock" => 200 ChangedMember, Url, Always;
 
     /// The join tokens, without their secrets.
     ListTokens {} = GET "/cluster/tokens" => 200 TokenList, Url, Always;

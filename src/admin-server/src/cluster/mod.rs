@@ -19,6 +19,7 @@ mod orders;
 mod ports;
 mod reissue;
 mod replace;
+mod restart;
 mod revoke;
 mod status;
 mod survive;
@@ -162,6 +163,8 @@ impl ClusterPaths {
         router.route(paths, Self::add);
         router.route(paths, Self::remove);
         router.route(paths, Self::promote);
+        router.route(paths, Self::lock_for_restart);
+        router.route(paths, Self::unlock_after_restart);
         router.route(paths, Self::list_tokens);
         router.route(paths, Self::create_token);
         router.route(paths, Self::delete_token);
