@@ -25,7 +25,7 @@ const MAX_MISSES: u32 = 5;
 const PROBES_PER_TICK: usize = 32;
 /// The discard port. A hung process stops accepting, and once its backlog is full
 /// the kernel ignores that port; it still refuses a closed one.
-pub(crate) const CLOSED_PORT: u16 = 9;
+pub const CLOSED_PORT: u16 = 9;
 const CLOSED_PORT_DELAY: Duration = Duration::from_millis(200);
 
 /// Connects, and resets the connection instead of acknowledging it, as HAProxy's TCP checks do.

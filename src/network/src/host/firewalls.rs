@@ -11,22 +11,45 @@ use crate::records::cidr;
 use crate::rules::{ACCEPT, identifier};
 use crate::topology::Topology;
 
+/// Another program's nftables table that denies by default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct DenyingTable {
+    /// Its family and name, as in `inet filter`.
+    pub name: String,
+    /// As `nft` lists it.
+    pub rules: String,
+    /// The chains at the input hook that deny.
+    pub input_chains: Vec<String>,
+    /// The same at the forward hook.
+    pub forward_chains: Vec<String>,
+    /// Whether it has a rule for Pods.
+    pub admits_pods: bool,
+}
+
+/// The tables that deny by default, on a machine whose Pods have or will have these ranges. Changes nothing.
+pub async fn denying_tables(pods: &[IpNet]) -> Result<Vec<DenyingTable>, NetworkError> {
+    // The whole ruleset would include every Service.
+    let chains = nft::list(&["chains"]).await?;
+    let mut tables = Vec::new();
+    for (family, name) in filtering_tables(&chains, pods) {
+        let rules = nft::list(&["table", family, name]).await?;
+        let [input_chains, forward_chains] = ["input", "forward"].map(|hook| denying_chains(&rules, hook));
+        if !input_chains.is_empty() || !forward_chains.is_empty() {
+            let (name, admits_pods) = (format!("{family} {name}"), mentions_pods(&rules, pods));
+            tables.push(DenyingTable { name, rules, input_chains, forward_chains, admits_pods });
+        }
+    }
+    Ok(tables)
+}
+
 /// The tables that probably drop Pod traffic.
 pub(crate) async fn foreign_firewalls(topology: &Topology) -> Result<Vec<Problem>, NetworkError> {
     if !topology.is_enabled() {
         return Ok(Vec::new());
     }
-    let pods = &topology.settings.cluster_cidrs;
-    // The whole ruleset would include every Service.
-    let chains = nft::list(&["chains"]).await?;
-    let mut problems = Vec::new();
-    for (family, name) in filtering_tables(&chains, pods) {
-        let table = nft::list(&["table", family, name]).await?;
-        if denies_by_default(&table) && !mentions_pods(&table, pods) {
-            problems.push(Problem::Firewall(format!("{family} {name}")));
-        }
-    }
-    Ok(problems)
+    let tables = denying_tables(&topology.settings.cluster_cidrs).await?;
+    Ok(tables.into_iter().filter(|table| !table.admits_pods).map(|table| Problem::Firewall(table.name)).collect())
 }
 
 /// The name and the lines of each chain at the input or forward hook.
@@ -57,19 +80,24 @@ fn filtering_tables<'a>(chains: &'a str, pods: &[IpNet]) -> Vec<(&'a str, &'a st
     tables
 }
 
-fn denies_by_default(table: &str) -> bool {
+fn denying_chains(table: &str, hook: &str) -> Vec<String> {
     let denies = |body: &str| {
         let last = body.lines().next_back().unwrap_or_default();
         let is_counter = |word: &str| matches!(word, "counter" | "packets" | "bytes") || word.parse::<u64>().is_ok();
         let verdict = last.split_whitespace().find(|word| !is_counter(word));
         body.contains("policy drop;") || matches!(verdict, Some("drop" | "reject"))
     };
-    !table.contains("flags dormant") && filter_chains(table).any(|(_, body)| denies(body))
+    let (is_active, hook) = (!table.contains("flags dormant"), format!("type filter hook {hook} "));
+    let denying = filter_chains(table).filter(|(_, body)| is_active && body.contains(&hook) && denies(body));
+    denying.map(|(name, _)| name.to_owned()).collect()
 }
 
 fn mentions_pods(table: &str, pods: &[IpNet]) -> bool {
     let mut ranges = table.split([' ', ',', '\n']).filter_map(cidr).filter(|range| range.prefix_len() > 0);
+    // firewalld's chains end in a rejection even if its default zone is `trusted`.
+    let trusts_all = |line: &str| matches!(line.trim(), "goto filter_FWD_trusted" | "jump filter_FWD_trusted");
     table.contains("\"bq")
+        || table.lines().any(trusts_all)
         || table.contains(&format!("{ACCEPT:#010x}"))
         || ranges.any(|range| pods.iter().any(|cluster| range.contains(cluster)))
 }

@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use rtnetlink::packet_route::link::LinkFlags;
 
 pub(crate) use self::firewalls::foreign_firewalls;
+pub use self::firewalls::{DenyingTable, denying_tables};
 use crate::NetworkError;
 use crate::external::ExternalTraffic;
 use crate::kernel::netlink::{Netlink, address_of};
