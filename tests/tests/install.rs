@@ -48,6 +48,7 @@ async fn the_guide_installs_checks_and_uninstalls_a_cluster() {
     start_pods(&site).await;
     site.hosts.assert_engine("h4", "pod=writer").await;
     repeating_is_harmless(&site).await;
+    repeating_applies_a_name_and_a_zone(&site).await;
     a_blocked_tunnel_is_found(&site).await;
     quorum_is_kept_and_services_start_at_boot(&site).await;
 
@@ -120,6 +121,31 @@ async fn repeating_is_harmless(site: &Site) {
     site.refused("h4", again, "has already joined as node h4").await;
 }
 
+/// Keeps out flags that are ignored in silence, and a zone that needs a reset.
+async fn repeating_applies_a_name_and_a_zone(site: &Site) {
+    let master = "systemctl show -p MainPID barque";
+    let before = site.sh("h1", master).await.ok();
+    let printed = site.sh("h1", "barque install --tls-san api.test --gateway-api 2>&1").await.ok();
+    assert_has(&printed, "did not apply --gateway-api");
+    for name in ["localhost", "api.test"] {
+        let flags = format!("--server https://127.0.0.1:6443 --tls-server-name {name}");
+        site.until("h1", &format!("{KUBECTL} {flags} get --raw /readyz")).await;
+    }
+    assert_eq!(site.sh("h1", master).await.ok(), before);
+    site.refused("h1", "barque install --wireguard", "wireguard.enabled=true").await;
+
+    let containers = "docker ps -q --filter label=barque.io/namespace=default";
+    for host in ["h2", "h4"] {
+        let before = site.sh(host, containers).await.ok();
+        site.sh(host, "barque install --zone east").await.ok();
+        assert_eq!(site.sh(host, containers).await.ok(), before);
+        site.until("h1", &format!("{KUBECTL} get nodes -l topology.kubernetes.io/zone=east | grep {host}")).await;
+    }
+    site.until("h1", "barque cluster status -o json | grep '\"zone\": *\"east\"'").await;
+    site.sh("h1", &format!("{KUBECTL} label node h4 topology.kubernetes.io/zone=mine --overwrite")).await.ok();
+    site.refused("h4", "barque install --zone west", "kubectl label node h4").await;
+}
+
 async fn a_blocked_tunnel_is_found(site: &Site) {
     site.sh("h4", "nft 'table inet wall { chain in { type filter hook input priority -9; udp dport 8472 drop; }; }'")
         .await
@@ -136,6 +162,7 @@ async fn quorum_is_kept_and_services_start_at_boot(site: &Site) {
     site.power_off("h2");
     await_voters(site, 2).await;
     site.refused("h3", "barque reset --yes", "quorum").await;
+    site.refused("h3", "barque install --zone west", "quorum").await;
     site.sh("h3", "systemctl is-active barque; systemctl is-active barque-agent").await.ok();
     site.power_on("h2");
     site.until("h2", "barque doctor").await;
@@ -180,6 +207,11 @@ async fn unfit_machines_are_refused_and_the_last_master_goes_last() {
     site.sh("h1", "barque install --role master --disable ingress --pod-cidr 10.9.0.0/16 --zone a").await.ok();
     site.refused("h1", "barque join-node TOKEN -s 10.0.0.1 --name h1 --address 10.0.0.1", "failed (docker)").await;
     site.refused("h1", "barque install --logs-listen 0.0.0.0:6443", "TCP 6443 is in use").await;
+    let firewalld =
+        "nft 'table inet firewalld { chain filter_FORWARD { type filter hook forward priority 10; reject; }; }'";
+    site.refused("h2", &format!("{firewalld}; barque install -s 10.0.0.1 TOKEN --role node"), "failed (firewall)")
+        .await;
+    site.sh("h2", "nft delete table inet firewalld; test ! -e /etc/barque-agent/agent.yaml").await.ok();
     site.sh("h2", "barque install -s 10.0.0.1 TOKEN --role node; ip address | grep 'inet 10\\.9\\.'").await.ok();
 
     site.refused("h1", "barque reset --yes", "this is the last master").await;

@@ -18,13 +18,14 @@ use crate::addresses::Reach;
 pub use crate::compat::{run_restore, run_restore_with_plan};
 use crate::config_file::Detail;
 use crate::doctor::Preflight as _;
+use crate::doctor::network::PodNetwork;
 use crate::doctor::ports::Joiner;
 use crate::doctor::{self, Target};
 use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use crate::invitation::Invitation;
 use crate::restore::{self, Restore};
-use crate::{api, detect, master, needrestart, node, ready, relocate, systemd};
+use crate::{api, detect, master, needrestart, node, ready, relocate, systemd, unapplied};
 
 const TOKEN_MINUTES: u64 = 60;
 const APPROVAL_TIMEOUT: Duration = Duration::from_hours(1);
@@ -86,6 +87,7 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
     }
     let identity = identity(request, &installed, roles)?;
     let (new_master, new_node) = (roles.master && installed.master.is_none(), roles.node && installed.node.is_none());
+    let unapplied = if backup.is_some() { Vec::new() } else { unapplied::check(request, &installed)? };
     let identity = if new_master { reach.certify(identity, &request.place.dir) } else { identity };
     if (new_master || new_node) && !request.skip_checks {
         outln!("Checking {} ({})", identity.name, identity.address);
@@ -97,12 +99,21 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
             node: new_node.then(|| doctor::NodeTarget::new(request.agent_data_dir.clone(), request.logs_listen)),
         };
         let mut report = doctor::before_install(&target).await;
-        let needs_wireguard = match &request.invitation {
-            Some(invitation) if new_node && new_master == roles.master => invitation.needs_wireguard().await?,
-            Some(_) => false,
-            None => new_node && request.networks.wireguard.is_enabled(),
+        let network = match (&installed.master, &request.invitation) {
+            (Some(config), invitation) => PodNetwork::of_master(config, invitation.is_some())?,
+            (None, Some(invitation)) => PodNetwork::assumed(new_node && invitation.needs_wireguard().await?, true)?,
+            (None, None) if backup.is_some() => PodNetwork::assumed(false, false)?,
+            (None, None) => PodNetwork::of_new_cluster(&request.networks)?,
         };
-        if needs_wireguard {
+        let joiner = Joiner {
+            address: &identity.address,
+            reach,
+            dir: Path::new(NODE_DIR),
+            master: new_master.then_some(&request.place),
+            node: new_node.then_some(request.logs_listen),
+        };
+        report.findings.extend(network.check(&joiner).await);
+        if new_node && network.is_encrypted() {
             doctor::require_wireguard(&mut report).await;
         }
         if request.invitation.is_none() && request.networks.ingress.enabled == Some(false) {
@@ -116,13 +127,6 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
         // An installed master invites its own node, and does not use the invitation.
         let joins = backup.is_none() && (new_master || !roles.master);
         if let Some(invitation) = request.invitation.as_ref().filter(|_| joins) {
-            let joiner = Joiner {
-                address: &identity.address,
-                reach,
-                dir: Path::new(NODE_DIR),
-                master: new_master.then_some(&request.place),
-                node: new_node.then_some(request.logs_listen),
-            };
             let report = doctor::ports::check(&joiner, invitation).await?;
             out!("{report}");
             report.into_detailed_result()?;
@@ -131,10 +135,12 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
     let change = relocate::Change {
         identity: &identity,
         is_address_given: request.address.is_some(),
+        zone: request.zone.as_deref(),
         server: request.server.as_deref(),
         invitation: request.invitation.as_ref(),
         skip_checks: request.skip_checks,
         approval_timeout: APPROVAL_TIMEOUT,
+        timeout: request.timeout,
     };
     let pending = relocate::apply(&change, &mut installed).await?;
     let mut admin = None;
@@ -187,6 +193,9 @@ pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore:
             outln!("To add a machine, run `barque cluster token create` on a master (for a node, with --role node).");
         }
     }
+    for line in unapplied {
+        errln!("{line}");
+    }
     Ok(())
 }
 
@@ -225,11 +234,12 @@ fn restore_roles(request: &Request, backup: &Restore, installed: &Installed) -> 
 }
 
 fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> Result<master::Identity, Error> {
-    let choose = |flag, given: &Option<String>, installed: Option<String>| match (given, installed) {
-        (Some(given), Some(installed)) if *given != installed => Err(Error::Differs { flag, installed }),
-        (given, installed) => Ok(installed.or_else(|| given.clone())),
+    let name = match (&request.name, installed.name()) {
+        (Some(given), Some(installed)) if *given != installed => {
+            return Err(Error::Differs { flag: "--name", installed });
+        }
+        (given, installed) => installed.or_else(|| given.clone()).map_or_else(detect::name, Ok)?,
     };
-    let name = choose("--name", &request.name, installed.name())?.map_or_else(detect::name, Ok)?;
     if roles.master && installed.master.is_none() && !detect::is_member_name(&name) {
         return Err(Error::Name(name));
     }
@@ -240,9 +250,16 @@ fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> R
         None => detect::address(request.server.as_deref())?.to_string(),
     };
     barque_config::advertised(&address, 0)?;
-    let zone = choose("--zone", &request.zone, installed.zone())?.unwrap_or_default();
+    let zone = match (&request.zone, installed.zone()) {
+        // As from a script's unset variable.
+        (Some(given), Some(installed)) if given.is_empty() && !installed.is_empty() => {
+            return Err(Error::Differs { flag: "--zone", installed });
+        }
+        (given, installed) => given.clone().or(installed).unwrap_or_default(),
+    };
     // It becomes a label, and a Node with a bad one never registers.
-    if let Some(problem) = barque_api::names::label_value(&zone).into_iter().next().filter(|_| roles.node) {
+    let is_label = roles.node || installed.node.is_some();
+    if let Some(problem) = barque_api::names::label_value(&zone).into_iter().next().filter(|_| is_label) {
         return Err(barque_config::ConfigError::Option { option: "--zone", problem }.into());
     }
     Ok(master::Identity { name, address, also: request.tls_sans.clone(), zone })

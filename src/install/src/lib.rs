@@ -27,6 +27,7 @@ mod relocate;
 pub mod reset;
 pub mod restore;
 mod systemd;
+mod unapplied;
 
 pub use certificate::keep_certificate_valid;
 pub use error::Error;

@@ -20,6 +20,11 @@ pub enum ProgramError {
     Failed(String, String),
 }
 
+/// A word of a command that is printed for a shell.
+pub fn quoted(word: &str) -> String {
+    shlex::try_quote(word).expect("arguments and the names in a firewall have no NUL").into_owned()
+}
+
 /// A program's standard output, trimmed.
 pub async fn run(program: &'static str, arguments: &[&str]) -> Result<String, ProgramError> {
     let result = Run::new(Command::new(program).args(arguments).env("LC_ALL", "C"), TIMEOUT).output().await;

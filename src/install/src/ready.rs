@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
+use barque_agent::node::ZONE;
 use barque_config::ServerConfig;
 use barque_process::outln;
 use barque_raft::MemberRole;
@@ -65,14 +66,15 @@ pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(),
 
 /// A node takes Pods, according to the first of the masters that responds.
 pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
-    node_at(options, masters, None).await
+    node_at(options, masters, None, None).await
 }
 
-/// As [`node`], and its Node reports `address`.
+/// As [`node`], and its Node reports `address` and `zone`.
 pub async fn node_at(
     options: &barque_agent::Options,
     masters: &[Remote],
     address: Option<IpAddr>,
+    zone: Option<&str>,
 ) -> Result<(), String> {
     // The Node stays Ready for a while after its agent has stopped.
     if options.logs_listen.port() != 0 {
@@ -81,6 +83,9 @@ pub async fn node_at(
     let mut reason = "no master is known".to_owned();
     for master in masters {
         match api::get(master, &format!("/api/v1/nodes/{}", options.node_name)).await {
+            Ok(node) if zone.is_some_and(|zone| node["metadata"]["labels"][ZONE] != zone) => {
+                return Err(format!("the Node's label {ZONE} does not have the new zone yet"));
+            }
             Ok(node) => return address.map_or(Ok(()), |ip| reports(&node, ip)).and(takes_pods(&node)),
             Err(error) => reason = error,
         }

@@ -4,13 +4,19 @@ use barque_agent::Options;
 use barque_network::host::{self, Problem};
 use barque_network::topology::Topology;
 
+use super::firewall::denies_input;
 use super::report::Finding;
 use crate::program::run;
 
 /// What the agent cannot repair, and what a firewall does not cover.
 pub(super) async fn network(options: &Options, topology: &Topology) -> Vec<Finding> {
     let address = topology.peer(&options.node_name).map(|own| own.address).or(options.address);
-    let mut findings = match host::examine(&options.node_name, address, topology, &options.external_traffic).await {
+    let mut examined = host::examine(&options.node_name, address, topology, &options.external_traffic).await;
+    if let Ok(problems) = &mut examined {
+        // The check of firewalls reports these, with their commands.
+        problems.retain(|problem| !matches!(problem, Problem::Firewall(_)));
+    }
+    let mut findings = match examined {
         Ok(problems) if problems.is_empty() => vec![Finding::ok("network", "link, routes and forwarding are OK")],
         Ok(problems) => problems.iter().map(judge).collect(),
         Err(error) => vec![Finding::warn("network", format!("not checked: {error}"), "run this with sudo")],
@@ -24,7 +30,6 @@ pub(super) async fn network(options: &Options, topology: &Topology) -> Vec<Findi
 fn judge(problem: &Problem) -> Finding {
     let (message, remedy) = (problem.to_string(), problem.remedy());
     match problem {
-        Problem::Firewall(_) => Finding::warn("firewall", message, remedy),
         Problem::ServiceOverlap(_) | Problem::MissingInterface(_) => Finding::warn("network", message, remedy),
         _ => Finding::fail("network", message, remedy),
     }
@@ -32,8 +37,9 @@ fn judge(problem: &Problem) -> Finding {
 
 /// `None` unless the output of `iptables -S INPUT` denies by default.
 fn default_deny(input: &str, is_limited: bool) -> Option<Finding> {
-    let denials = ["-P INPUT DROP", "-A INPUT -j DROP", "-A INPUT -j REJECT"];
-    input.lines().find(|line| denials.iter().any(|denial| line.starts_with(denial)))?;
+    if !denies_input(input) {
+        return None;
+    }
     Some(if is_limited {
         Finding::ok("firewall", "externalTraffic limits node ports, load balancers and host ports")
     } else {

@@ -1,10 +1,13 @@
 //! `barque doctor`, and the preflight checks of the commands that install.
 
 mod capacity;
+mod clear_text;
 mod engine;
+mod firewall;
 mod host;
 pub(crate) mod ingress;
 mod machine;
+pub(crate) mod network;
 mod peers;
 pub(crate) mod ports;
 mod rbd;
@@ -17,6 +20,7 @@ mod wireguard;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use barque_admin::join::ClusterNetworks;
 use barque_admin::remote::Remote;
 use barque_admin::routes::GetFullStatus;
 use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
@@ -25,6 +29,7 @@ use barque_process::{err, pidfile};
 use barque_raft::MemberRole;
 use futures::future::join_all;
 
+use self::network::PodNetwork;
 use self::ports::Joiner;
 
 use self::report::Level;
@@ -171,6 +176,30 @@ pub async fn before_writing(target: &Target, dir: &Path) -> Result<(), Error> {
     report.into_preflight_result()
 }
 
+/// Says on standard error what is in the way of the network of the cluster that `init` writes files for.
+pub async fn check_new_network(
+    identity: &Identity,
+    reach: Reach,
+    place: &Place,
+    networks: &ClusterNetworks,
+) -> Result<(), Error> {
+    if place.dir == Path::new(MASTER_DIR) {
+        let machine = Joiner { address: &identity.address, reach, dir: &place.dir, master: Some(place), node: None };
+        let report = advice(&PodNetwork::of_new_cluster(networks)?, &machine).await;
+        err!("{report}");
+    }
+    Ok(())
+}
+
+/// The checks of the network without failures: for a machine that is installed, or on which nothing is started.
+async fn advice(network: &PodNetwork, machine: &Joiner<'_>) -> Report {
+    let mut findings = network.check(machine).await;
+    for finding in findings.iter_mut().filter(|finding| finding.level == Level::Fail) {
+        finding.level = Level::Warn;
+    }
+    Report::from_iter(findings)
+}
+
 /// Checks the ports between the cluster and the member that `join` writes files for. Problems go to standard error.
 pub async fn check_member_ports(
     identity: &Identity,
@@ -195,6 +224,11 @@ async fn check_ports_before_writing(joiner: &Joiner<'_>, invitation: &Invitation
     let is_default_dir = [MASTER_DIR, NODE_DIR].map(Path::new).contains(&joiner.dir);
     let is_external = joiner.reach.external.is_some_and(|ip| joiner.address.parse::<IpAddr>() == Ok(ip));
     let is_this_machine = detect::is_here(joiner.address) || (is_default_dir && is_external);
+    if is_this_machine && is_default_dir {
+        let network = PodNetwork::assumed(invitation.needs_wireguard().await?, true)?;
+        let report = advice(&network, joiner).await;
+        err!("{report}");
+    }
     let mut report = if is_this_machine || is_default_dir {
         ports::check(joiner, invitation).await?
     } else {
@@ -245,6 +279,7 @@ pub async fn examine(
     if installed.master.as_ref().is_some_and(|it| !it.ingress.is_enabled(it.defaults)) {
         report.findings.retain(|it| it.check != ingress::CHECK);
     }
+    report.findings.extend(of_network(installed, &target).await?);
     report.findings.extend(duplicate(installed));
     let is_witness = installed.master.as_ref().is_some_and(|it| it.role() == MemberRole::Witness);
     let witness = installed.master.as_ref().filter(|_| is_witness).map(|it| &it.tls.certificate);
@@ -265,6 +300,28 @@ pub async fn examine(
     }
     report.findings.extend(in_cluster(installed, target.server).await);
     Ok(report)
+}
+
+/// The checks of the network, by the best of what this machine knows of it.
+async fn of_network(installed: &Installed, target: &Target) -> Result<Vec<Finding>, Error> {
+    let topology = installed.node.as_ref().and_then(|node| barque_agent::stored_topology(&node.data_dir));
+    let network = match (&topology, &installed.master) {
+        (Some(topology), _) => PodNetwork::of_node(topology),
+        (None, Some(config)) => PodNetwork::of_master(config, crate::master::join_server(config).is_some())?,
+        (None, None) => PodNetwork::assumed(false, target.server.is_some() || installed.node.is_some())?,
+    };
+    let reported = || Some(topology.as_ref()?.peer(&installed.name()?)?.address);
+    let detected = || reported().or_else(|| detect::address(target.server.as_deref()).ok());
+    // Without an address, another check has failed.
+    let Some(address) = target.address.clone().or_else(|| Some(detected()?.to_string())) else { return Ok(Vec::new()) };
+    let machine = Joiner {
+        address: &address,
+        reach: Reach { external: target.external, dial_out: installed.node.as_ref().is_some_and(|node| node.dial_out) },
+        dir: Path::new(NODE_DIR),
+        master: target.master.as_ref(),
+        node: target.node.as_ref().filter(|node| node.docker_socket.is_some()).map(|node| node.listen),
+    };
+    Ok(if installed.node.is_some() { advice(&network, &machine).await.findings } else { network.check(&machine).await })
 }
 
 /// Either kind works, but a failed trial is a fault of the machine. `None` until an agent has chosen one.

@@ -1,4 +1,4 @@
-//! Moves a master or witness to another address: its configuration, certificate and kubeconfigs.
+//! Moves a master or witness to another address or zone: its configuration, certificate and kubeconfigs.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -10,6 +10,7 @@ use barque_pki::{Authority, PkiError, Subject, inspect};
 use barque_process::{errln, files, outln};
 use barque_raft::MemberRole;
 use barque_server::{announce, kubeconfigs};
+use serde_json::json;
 
 use super::edit;
 use crate::error::Error;
@@ -27,12 +28,20 @@ pub struct Move {
 }
 
 impl Move {
-    /// Changes nothing.
-    pub fn plan(old: &ServerConfig, identity: &Identity) -> Result<Self, Error> {
+    /// To the address of `identity`, to `zone`, or to both. Changes nothing.
+    pub fn plan(old: &ServerConfig, identity: Option<&Identity>, zone: Option<&str>) -> Result<Self, Error> {
         let mut document = edit::open(&Path::new(MASTER_DIR).join(MASTER_CONFIG))?;
-        let ip = identity.address.parse().ok().or_else(|| detect::own_ip(&identity.address));
-        let new = readdress(old, &mut document, &identity.address, ip)?;
-        Ok(Self { certificate: certificate(old, identity)?, old: old.clone(), new, text: document.text })
+        let (new, certificate) = match identity {
+            Some(identity) => {
+                let ip = identity.address.parse().ok().or_else(|| detect::own_ip(&identity.address));
+                (readdress(old, &mut document, &identity.address, ip)?, certificate(old, identity)?)
+            }
+            None => (old.clone(), None),
+        };
+        if let Some(zone) = zone {
+            rezone(old, &mut document, zone);
+        }
+        Ok(Self { certificate, old: old.clone(), new, text: document.text })
     }
 
     /// Where agents reached it, and where they will. A witness serves none.
@@ -47,7 +56,9 @@ impl Move {
             if let Some(certificate) = &self.certificate {
                 edit::save(&self.new.tls.certificate, certificate)?;
             }
-            if let (Some(from), Some(to)) = (announce::client_url(&self.old), announce::client_url(&self.new)) {
+            if let (Some(from), Some(to)) = (announce::client_url(&self.old), announce::client_url(&self.new))
+                && from != to
+            {
                 for (path, error) in kubeconfigs::replace_server(&self.new, &from, &to) {
                     errln!("warning: replace {from} by {to} in {} yourself: {error}", path.display());
                 }
@@ -55,7 +66,7 @@ impl Move {
             edit::save(&Path::new(MASTER_DIR).join(MASTER_CONFIG), &self.text)
         };
         systemd::MASTER.while_stopped(write).await?;
-        if self.new.members.len() > 1 {
+        if self.new.members.len() > 1 && self.new.cluster.advertise != self.old.cluster.advertise {
             outln!(
                 "If the other masters' files list `members` too, change the address of {} there, and restart them one at a time.",
                 self.new.name
@@ -107,6 +118,55 @@ fn readdress(
     Ok(new)
 }
 
+/// Sets the zone wherever the file says it of this master.
+fn rezone(config: &ServerConfig, document: &mut Document, zone: &str) {
+    let listed = config.members.iter().position(|member| member.id == config.id);
+    if let Some(index) = listed {
+        document.set(&format!("/members/{index}/zone"), zone);
+        // `set` adds no key, and `put` leaves a list alone that has not changed.
+        let mut members = document.value["members"].clone();
+        if let Some(own) = members.get_mut(index).filter(|own| own.is_object()) {
+            own["zone"] = json!(zone);
+        }
+        document.put("members", members);
+    }
+    // In a file that masters share, it may be another's.
+    if listed.is_none() || (document.value["id"] == config.id && !document.value["zone"].is_null()) {
+        document.put("zone", json!(zone));
+    }
+}
+
+/// The certificate with further names, for the same key. `None` if it has them all, or serves no clients.
+pub fn certificate_with(config: &ServerConfig, names: &[String], skip_checks: bool) -> Result<Option<String>, Error> {
+    if names.is_empty() || config.role() == MemberRole::Witness {
+        return Ok(None);
+    }
+    let foreign = || PkiError::Foreign(config.name.clone());
+    let held = inspect::first(&files::read_text(&config.tls.certificate)?).ok_or_else(foreign)?;
+    let lacks = |known: &[String], name: &str| !known.iter().any(|known| detect::is_same_host(known, name));
+    let Some(missing) = names.iter().find(|name| lacks(&held.names, name)) else { return Ok(None) };
+    let Some(ca_key) = config.authority_key() else {
+        let error = Error::NeedsCertificate(missing.clone());
+        if !skip_checks {
+            return Err(error);
+        }
+        errln!("warning: {error}");
+        return Ok(None);
+    };
+    let mut subject = Subject::again(&held).ok_or_else(foreign)?;
+    for name in names {
+        if lacks(&subject.alternative_names, name) {
+            subject.alternative_names.push(name.clone());
+        }
+    }
+    reissue(config, &ca_key, &subject).map(Some)
+}
+
+fn reissue(config: &ServerConfig, ca_key: &Path, subject: &Subject) -> Result<String, Error> {
+    let (authority, key) = (Authority::open(&config.tls.ca, ca_key)?, files::read_text(&config.tls.key)?);
+    Ok(authority.reissue(Some(&key), subject, World::system().now())?.0)
+}
+
 /// The certificate with the new address instead of the old one. `None` if the present one will do.
 fn certificate(config: &ServerConfig, identity: &Identity) -> Result<Option<String>, Error> {
     // Peers verify it by its subject, and it has no clients.
@@ -128,8 +188,7 @@ fn certificate(config: &ServerConfig, identity: &Identity) -> Result<Option<Stri
             names.push(added.clone());
         }
     }
-    let (authority, key) = (Authority::open(&config.tls.ca, &ca_key)?, files::read_text(&config.tls.key)?);
-    Ok(Some(authority.reissue(Some(&key), &subject, World::system().now())?.0))
+    reissue(config, &ca_key, &subject).map(Some)
 }
 
 #[cfg(test)]
@@ -159,6 +218,20 @@ mod tests {
     }
 
     #[test]
+    fn the_zone_changes_wherever_the_file_has_it() {
+        let listed = format!("zone: a\n{}", FILE.replace("name: m1,", "name: m1, zone: a,"));
+        let alone = format!("{}members: []\n", FILE.split("members:").next().unwrap());
+        for text in [FILE, listed.as_str(), alone.as_str()] {
+            let mut document = Document::parse(text).unwrap();
+            rezone(&parse(text), &mut document, "b");
+            let new = parse(&document.text);
+            assert_eq!(new.zone, "b", "{}", document.text);
+            assert!(new.members.iter().all(|member| member.zone == if member.id == 1 { "b" } else { "" }));
+            assert!(document.text.contains("# not all"));
+        }
+    }
+
+    #[test]
     fn the_certificate_keeps_its_key_and_other_names() {
         let (dir, now) = (tempfile::tempdir().unwrap(), World::system().now());
         let paths = CertificatePaths::new(dir.path(), "master");
@@ -176,6 +249,10 @@ mod tests {
         let issued = certificate(&config, &identity).unwrap().unwrap();
         assert_eq!(inspect::first(&issued).unwrap().names, subject("203.0.113.9").alternative_names);
         assert!(inspect::is_pair(issued.as_bytes(), &std::fs::read(&config.tls.key).unwrap()));
+        let with = |name: &str| certificate_with(&config, &[name.to_owned()], false).unwrap();
+        assert_eq!(with("LB.example.com"), None);
+        let names = inspect::first(&with("api.example.com").unwrap()).unwrap().names;
+        assert_eq!(names[names.len() - 3..], ["lb.example.com", "203.0.113.1", "api.example.com"]);
         files::remove(&dir.path().join("ca.key")).unwrap();
         assert!(matches!(certificate(&config, &identity), Err(Error::NeedsCertificate(_))));
         config.role = Some(MemberRole::Witness);

@@ -1,4 +1,5 @@
-//! Gives an installed node another address, other masters or another certificate. Its containers and volumes stay.
+//! Gives an installed node another address or zone, other masters or another certificate.
+//! Its containers and volumes stay.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,6 +10,7 @@ use barque_admin::bootstrap::RequestError;
 use barque_admin::join::NodeAdmitted;
 use barque_admin::remote::RemoteError;
 use barque_agent::Options;
+use barque_agent::node::ZONE;
 use barque_agent::session::masters::{SAVED_MASTERS, last_known};
 use barque_network::addresses::can_be_external;
 use barque_process::errors::chain;
@@ -93,6 +95,17 @@ impl<'a> Update<'a> {
         }
     }
 
+    /// Gives the node this external address, unless it has one.
+    pub fn keep_external(&mut self, address: Option<IpAddr>) {
+        self.new.external_address = self.new.external_address.or(address);
+    }
+
+    pub fn set_zone(&mut self, zone: &str) {
+        self.new.zones = vec![zone.to_owned()];
+        // It would override the option.
+        self.new.labels.remove(ZONE);
+    }
+
     /// Follows the move of this machine's master, which may be the only one that it can reach.
     pub fn replace_master(&mut self, from: &str, to: &str) {
         self.new.masters.retain(|it| it != from && it != to);
@@ -111,6 +124,12 @@ impl<'a> Update<'a> {
         document.put("address", json!(new.address));
         document.put("addressName", json!(new.address_name));
         document.put("externalAddress", json!(new.external_address));
+        if new.zones != old.zones {
+            document.put("zones", json!(new.zones));
+        }
+        if new.labels != old.labels {
+            document.put("labels", json!(new.labels));
+        }
         if new.logs_listen != old.logs_listen {
             document.put("logsListen", json!(new.logs_listen));
         }

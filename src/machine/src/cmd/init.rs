@@ -89,6 +89,9 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
         outln!("Cluster restored. Start its first master:");
     } else {
         args.preflight.master(&identity, reach, &place).await?;
+        if !args.preflight.skip_checks {
+            barque_install::doctor::check_new_network(&identity, reach, &place, &networks).await?;
+        }
         master::init(&identity, &place, networks, args.server.clone(), Detail::Full).await?;
         outln!("Cluster initialized. Start its first master:");
     }

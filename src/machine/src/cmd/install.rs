@@ -38,10 +38,10 @@ pub struct InstallArgs {
     address: Option<String>,
     #[command(flatten)]
     reach: ReachFlags,
-    /// Failure zone of this machine.
+    /// Failure zone of this machine. An installed machine moves to it.
     #[arg(long, env = "BARQUE_ZONE")]
     zone: Option<String>,
-    /// Additional DNS names and IP addresses for the TLS certificate.
+    /// Additional DNS names and IP addresses for the TLS certificate. An installed master gains them.
     #[arg(long, value_name = "NAME", visible_alias = "also", value_delimiter = ',')]
     tls_san: Vec<String>,
     /// Data directory of the master.
