@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::Error;
 use crate::existing::default_class;
 use crate::node::Node;
+use crate::{COPIED, Error};
 
 /// The class that the setting `volumes.ceph` gives.
 const CEPH: &str = "ceph";
@@ -17,6 +17,8 @@ pub struct Classes {
     by_claim: BTreeMap<String, String>,
     /// The claims' requests.
     sizes: BTreeMap<String, String>,
+    /// The claims that have the annotation [`COPIED`].
+    copied: BTreeSet<String>,
     default: Option<String>,
     /// Those whose volumes are RBD images.
     rbd: BTreeSet<String>,
@@ -29,7 +31,9 @@ impl Classes {
         let class = |claim: &Value| claim["spec"]["storageClassName"].as_str().map(str::to_owned);
         let size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].as_str().map(str::to_owned);
         let rbd = classes.iter().filter(|it| it["provisioner"] == barque_api::rbd::PROVISIONER);
+        let copied = claims.iter().filter(|claim| claim["metadata"]["annotations"][COPIED].is_string());
         Self {
+            copied: copied.filter_map(name).collect(),
             by_claim: claims.iter().filter_map(|claim| name(claim).zip(class(claim))).collect(),
             sizes: claims.iter().filter_map(|claim| name(claim).zip(size(claim))).collect(),
             default: default_class(classes).and_then(name),
@@ -43,9 +47,14 @@ impl Classes {
         class.is_some_and(|class| self.rbd.contains(class))
     }
 
-    /// The size that an existing RBD claim keeps if the file states none. An image that has grown cannot shrink.
+    pub(crate) fn is_copied(&self, claim: &str) -> bool {
+        self.copied.contains(claim)
+    }
+
+    /// The size that an existing claim keeps if the file states none. An RBD image that has grown cannot shrink, nor
+    /// can a claim that was made to fit its data.
     pub(crate) fn kept_size(&self, claim: &str) -> Option<String> {
-        self.sizes.get(claim).filter(|_| self.is_rbd(claim, None)).cloned()
+        self.sizes.get(claim).filter(|_| self.is_rbd(claim, None) || self.is_copied(claim)).cloned()
     }
 
     /// Refuses another class for an existing claim. The API would too, without saying how to keep the data.

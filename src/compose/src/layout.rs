@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::mounts::{self, Mount, Source, identity, name_in_project};
 use crate::pins::{self, Anchors, Candidate};
 use crate::project::{Project, object_name};
-use crate::{Error, Files};
+use crate::{Error, Files, paths};
 
 /// On each node: the volumes of global services, as `NAMESPACE/NAME`. Agents fill no other `hostPath`.
 pub const PER_NODE_VOLUMES: &str = "/var/lib/barque-volumes";
@@ -21,6 +21,8 @@ pub struct Layout {
     /// Anonymous volumes that another service mounts, and directories of the project that a service writes to.
     shared: BTreeSet<String>,
     per_node: BTreeSet<String>,
+    /// The directories of the project whose claims have their files, or will get them.
+    copied: BTreeMap<String, String>,
     /// By service.
     anchors: BTreeMap<String, Anchors>,
     companions: Vec<BTreeSet<String>>,
@@ -37,6 +39,15 @@ impl Layout {
             services.push((name, service, is_global, mounts));
         }
 
+        for mount in services.iter().flat_map(|(_, _, _, mounts)| mounts) {
+            if let Source::Project(path) = mount.source
+                && layout.is_written(path)
+                && gets_files(project, mount, path)
+            {
+                layout.copied.insert(name_in_project(path), paths::join(paths::ROOT, path));
+            }
+        }
+
         // Volumes that are external or name a class are left as the user has set them up.
         let [mut custom, mut global, mut used]: [BTreeSet<String>; 3] = Default::default();
         for (_, _, is_global, mounts) in &services {
@@ -51,6 +62,7 @@ impl Layout {
             // The anchor shows that the data is in the directory, also after the global service has gone.
             if global.contains(volume) || existing.has(&pins::anchor_name(&per_node_path(project, volume))) {
                 layout.per_node.insert(volume.clone());
+                layout.copied.remove(volume);
             }
         }
 
@@ -88,7 +100,9 @@ impl Layout {
             let nodes = existing.nodes.get(&object_name(name)).filter(|_| has_data).cloned().unwrap_or_default();
             candidates.push(Candidate { name, service, claims, rbd_claims, paths, nodes, anchors: Anchors::new() });
         }
-        pins::assign(&mut candidates, existing);
+        pins::assign(&mut candidates, existing, |path| {
+            project.choices.moves_in || project.choices.classes.is_copied(&pins::anchor_name(&path.to_string_lossy()))
+        });
         layout.companions = pins::companions(&candidates);
         layout.anchors = candidates.into_iter().map(|it| (it.name.to_owned(), it.anchors)).collect();
         Ok(layout)
@@ -104,8 +118,9 @@ impl Layout {
             }
             Source::Anonymous(volume) => self.shared.contains(volume).then(|| (volume.clone(), false)),
             Source::Project(path) => {
-                // The claim lacks the directory's files, so their readers get a copy.
-                let is_claim = self.is_written(path) && !(mount.read_only && has_files(project.files, path));
+                // If the claim lacks the directory's files, their readers get a copy.
+                let is_claim = self.is_copied(path)
+                    || (self.is_written(path) && !(mount.read_only && has_files(project.files, path)));
                 is_claim.then(|| (name_in_project(path), !mount.item.value["x-storage-class"].is_null()))
             }
             Source::Tmpfs | Source::Host(_) | Source::Unknown(_) => None,
@@ -115,6 +130,17 @@ impl Layout {
     /// Whether a service writes to this directory of the project.
     pub fn is_written(&self, path: &str) -> bool {
         self.shared.contains(&name_in_project(path))
+    }
+
+    /// Whether the claim of this directory of the project has its files, or will get them.
+    pub fn is_copied(&self, path: &str) -> bool {
+        self.copied.contains_key(&name_in_project(path))
+    }
+
+    /// Another copied directory that contains this one.
+    pub fn copied_parent(&self, path: &str) -> Option<&String> {
+        let own = paths::join(paths::ROOT, path);
+        self.copied.values().find(|other| **other != own && Path::new(&own).starts_with(other))
     }
 
     /// Whether a volume is a directory on each node rather than a claim.
@@ -138,6 +164,18 @@ fn wanted_class<'a>(project: &'a Project<'_>, mount: &'a Mount<'_>) -> Option<&'
         _ => mount.item.value,
     };
     definition["x-storage-class"].as_str()
+}
+
+/// A waiver asks for an empty claim.
+fn gets_files(project: &Project<'_>, mount: &Mount<'_>, path: &str) -> bool {
+    let (claim, choices) = (name_in_project(path), project.choices);
+    if project.options.existing.has(&claim) {
+        return choices.classes.is_copied(&claim);
+    }
+    choices.copies_directories
+        && !mount.read_only
+        && !mount.item.is_waived()
+        && (choices.moves_in || has_files(project.files, path))
 }
 
 fn shared_by(files: &dyn Files, mount: &Mount<'_>) -> Option<String> {

@@ -46,6 +46,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod traefik;
+mod volumes;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +65,7 @@ pub use inputs::Inputs;
 pub use layout::PER_NODE_VOLUMES;
 pub use load::is_compose;
 pub use recipe::Recipe;
+pub use volumes::{COPIED, Origin, Volume, Volumes};
 
 /// The label with a node's architecture, such as `amd64`.
 pub const ARCHITECTURE_LABEL: &str = "kubernetes.io/arch";
@@ -140,6 +142,11 @@ pub struct Choices {
     /// The only architecture that a service may run on, by the name of its container. It also holds for the services
     /// that must share its node.
     pub architectures: BTreeMap<String, String>,
+    /// It copies the files of a writable `./directory` into the new claim; see [`volumes()`].
+    pub copies_directories: bool,
+    /// It takes the data from a Docker that has run the project. A `./directory` may then have files although it has
+    /// none here, and a service stays with an absolute path even if it only reads there.
+    pub moves_in: bool,
 }
 
 /// The result of [`convert_with`].
@@ -249,6 +256,25 @@ pub fn recipes(input: &Input, files: &dyn Files, options: &Options, choices: &Ch
     let root = node::Node::root(&document, &log);
     let project = project::Project::new(root, input, &variables, files, options, &images, choices)?;
     recipe::all(&project)
+}
+
+/// What the claims of the conversion with the same arguments stand for.
+///
+/// # Errors
+/// When a file is missing or malformed.
+pub fn volumes(
+    input: &Input,
+    files: &dyn Files,
+    options: &Options,
+    images: &Images,
+    choices: &Choices,
+) -> Result<Volumes, Error> {
+    let log = node::Log::new(&options.waived);
+    let (document, variables) = load::load(input, files, &log)?;
+    let root = node::Node::root(&document, &log);
+    let mut project = project::Project::new(root, input, &variables, files, options, images, choices)?;
+    convert_services(&mut project)?;
+    Ok(project.volumes)
 }
 
 /// Converts a project whose images may be shipped or pinned.

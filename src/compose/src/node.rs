@@ -136,6 +136,10 @@ impl<'a> Node<'a> {
         self
     }
 
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
     pub fn is_set(&self) -> bool {
         !self.value.is_null()
     }

@@ -75,11 +75,12 @@ pub fn claim(node: Option<&str>) -> Value {
     })
 }
 
-/// Gives the candidates their anchors.
-pub fn assign(candidates: &mut [Candidate<'_>], existing: &Existing) {
+/// Gives the candidates their anchors. A path that nobody writes to gets one only if it `is_on_one_node`.
+pub fn assign(candidates: &mut [Candidate<'_>], existing: &Existing, is_on_one_node: impl Fn(&Path) -> bool) {
     let paths = candidates.iter().flat_map(|candidate| &candidate.paths);
-    let written: BTreeSet<PathBuf> = paths.filter(|(_, writes)| *writes).map(|(path, _)| path.clone()).collect();
-    for path in &written {
+    let tying = paths.filter(|(path, writes)| *writes || is_on_one_node(path.as_path()));
+    let tying: BTreeSet<PathBuf> = tying.map(|(path, _)| path.clone()).collect();
+    for path in &tying {
         pin_path(candidates, path, existing);
     }
     for (members, claims) in groups(candidates.iter().map(|candidate| &candidate.claims)) {

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::load::PROJECT_NAME;
 use crate::node::{Node, weight};
-use crate::{Build, Choices, Error, Files, Images, Input, Options, Variables};
+use crate::{Build, COPIED, Choices, Error, Files, Images, Input, Options, Variables, Volumes};
 
 pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
@@ -29,6 +29,7 @@ pub struct Project<'a> {
     /// Services that keep the form which earlier releases gave them, by their Kubernetes names.
     pub earlier_form: BTreeSet<String>,
     pub builds: Vec<Build>,
+    pub volumes: Volumes,
     /// The seconds for which a release must stay healthy, if a service asks for a rollback.
     pub rollback: Option<u64>,
     profiles: Vec<&'a str>,
@@ -108,6 +109,7 @@ impl<'a> Project<'a> {
             choices,
             earlier_form: BTreeSet::new(),
             builds: Vec::new(),
+            volumes: Volumes::of_project(&given.to_ascii_lowercase()),
             rollback: None,
             profiles,
             origins: BTreeMap::new(),
@@ -151,6 +153,9 @@ impl<'a> Project<'a> {
         object["metadata"]["name"] = json!(name);
         object["metadata"]["namespace"] = json!(self.namespace);
         object["metadata"]["labels"] = json!({PROJECT_LABEL: self.name});
+        if kind == "PersistentVolumeClaim" && self.choices.classes.is_copied(&name) {
+            object["metadata"]["annotations"][COPIED] = json!("true");
+        }
         prune(&mut object);
         match self.origins.insert((kind.clone(), name.clone()), compose_name.to_owned()) {
             None => {

@@ -15,7 +15,7 @@ use crate::mounts::{self, Mount, Source, identity, name_for, name_in_project};
 use crate::node::{Node, quantity};
 use crate::private::{MARK, mark, unmark};
 use crate::project::{Project, object_name, secret};
-use crate::{Error, File, Files, order, pins};
+use crate::{Error, File, Files, Origin, order, pins};
 
 /// Annotation of a Pod: a JSON list of the mount paths whose empty volumes the agent fills from the image.
 const POPULATE: &str = "barque.dev/populate";
@@ -54,6 +54,7 @@ impl Storage {
     ) -> Result<Self, Error> {
         let mut storage = Self::default();
         for (anchor, node) in layout.anchors(name) {
+            project.volumes.add(&anchor, Origin::Anchor, service);
             storage.anchors.push(project.add(service, &anchor, pins::claim(node.as_deref()))?);
         }
         let is_global = service.value["deploy"]["mode"] == "global";
@@ -179,6 +180,9 @@ impl Storage {
                 } else {
                     format!("{path} is taken from the node that runs the Pod, and the service stays on that node")
                 });
+                if !self.anchors.is_empty() && pins::data_path(path).is_some() {
+                    project.volumes.host_paths.insert((object_name(service), (*path).to_owned()));
+                }
                 (json!({"hostPath": {"path": path}}), None)
             }
             Source::Project(path) if is_shared => (project_volume(project, layout, mount, path)?, None),
@@ -223,6 +227,7 @@ impl Storage {
             // Dropping it would restart the service.
             self.populate_from = images.populate_from(service).map(str::to_owned);
         }
+        project.volumes.add(name, Origin::Anonymous, &mount.item);
         Ok(json!({"persistentVolumeClaim": {"claimName": project.add(&mount.item, name, object)?}}))
     }
 
@@ -347,7 +352,13 @@ fn named_volume(project: &mut Project<'_>, layout: &Layout, item: &Node<'_>, key
     let definition = project.definition(item, "volumes", key)?;
     let (name, is_external) = identity(&definition, key)?;
     if is_external {
+        project.volumes.add(&object_name(name), Origin::External(name.to_owned()), &definition);
         return Ok(json!({"persistentVolumeClaim": {"claimName": object_name(name)}}));
+    }
+    if !layout.is_per_node(&object_name(name)) {
+        let has_name = !definition.value["name"].is_null();
+        let in_docker = if has_name { name.to_owned() } else { format!("{}_{key}", project.volumes.docker_project) };
+        project.volumes.add(&object_name(name), Origin::Named(in_docker), &definition);
     }
     let has_class = !definition.value["x-storage-class"].is_null();
     for key in ["driver", "driver_opts"] {
@@ -374,6 +385,14 @@ fn project_volume(project: &mut Project<'_>, layout: &Layout, mount: &Mount<'_>,
     }
     if existing.has(&name) {
         item.warn(format!("{path} is the claim {name:?}; the directory here is not used"));
+    } else if layout.is_copied(path) {
+        item.warn(format!("{path} is copied into the new claim {name:?}, once: later applies leave the claim alone"));
+        if let Some(parent) = layout.copied_parent(path) {
+            item.warn(format!(
+                "the claim of {parent} has its own copy of {path}, and neither shows the other's writes"
+            ));
+        }
+        project.volumes.add(&name, Origin::Directory { path: path.to_owned(), key: item.path().to_owned() }, item);
     } else if existing.lacks(&name) && has_files(project.files, path) {
         item.refuse(format!("the files in {path} are not copied, so the volume would be empty; add :ro to copy them"));
     } else {

@@ -2,6 +2,7 @@
 
 mod build;
 mod ceph;
+mod copies;
 mod files;
 mod images;
 mod ingress;
