@@ -3,7 +3,7 @@
 //! A probe gets the image as the replacement will, with the same pull Secrets and admission. Only a workload that
 //! stops first and gets a new image is probed. Where no probe can tell, the update goes on with a warning.
 
-mod cleanup;
+pub mod cleanup;
 pub mod plan;
 pub mod probe;
 
