@@ -88,8 +88,8 @@ async fn data_stays_with_its_service() {
         prints(&hosts, workload, "cat /data/starts", "first").await;
     }
 
-    step("a directory with files is refused only where it has no claim");
-    let refusal = hosts.barque("h1", &["apply", "-f", new, "-n", "default"]).await.fails();
+    step("printed manifests cannot bring a directory's files, which matters only where it has no claim");
+    let refusal = hosts.barque("h1", &["apply", "-f", new, "-n", "default", "--dry-run", "-o", "yaml"]).await.fails();
     assert!(refusal.contains("services.db.volumes[0]") && refusal.contains("--waive"), "{refusal}");
     hosts.sh("h1", "kubectl uncordon h1; kubectl cordon h2").await.ok();
     hosts.barque("h1", &["apply", "-f", new]).await.ok();

@@ -8,6 +8,7 @@ mod compose_files;
 mod compose_images;
 mod compose_run;
 mod hook_settings;
+mod move_in;
 mod release_commands;
 mod releases;
 mod transactions;

@@ -8,6 +8,7 @@ use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_process::{err, out};
 use serde_json::{Value, json};
 
+use super::data::plain;
 use super::error::ApplyError;
 use super::first::{First, changes_objects};
 use super::request::{self, Request, Watch};
@@ -63,6 +64,7 @@ impl State {
             | ApplyError::Rejected { .. }
             | ApplyError::FirstJob { .. }
             | ApplyError::Hook(_)
+            | ApplyError::Data(_)
             | ApplyError::NoHooks
             | ApplyError::Unsupported
             | ApplyError::Call(CallError::Http { .. } | CallError::Refused { code: 400..500 | 503 | 507, .. }) => {
@@ -137,7 +139,7 @@ impl<'a> Step<'a> {
 
     async fn apply(&mut self, request: Request<'_>) -> Result<(), ApplyError> {
         let first = First { cluster: self.cluster, manifests: &self.manifests, request };
-        let (plan, response) = first.send().await?;
+        let (plan, response) = plain::send(&first).await?;
         let applied = request::read(response, self.cluster, &plan.members)?;
         err!("{}", applied.lines(&self.cluster.prefix));
         let changes = changes_objects(&applied);

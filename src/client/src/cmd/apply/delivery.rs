@@ -1,5 +1,7 @@
 //! The order in which an apply deals with images: choose and build once, then ship and pin for each cluster.
 
+use std::collections::BTreeMap;
+
 use barque_api::validation::Fields as _;
 use barque_compose::Conversion;
 use barque_images::Reference;
@@ -31,7 +33,16 @@ pub struct DeliveryArgs {
     pull: bool,
 }
 
+/// How a service gets the very image that it ran under Docker Compose.
+pub enum Kept {
+    /// By this name with a digest.
+    Pinned(String),
+    Shipped(Box<Local>),
+}
+
 pub struct Delivery {
+    /// By the name of the service's container.
+    pub kept: BTreeMap<String, Kept>,
     args: DeliveryArgs,
     /// The images of `--ship`.
     locals: Vec<Local>,
@@ -41,7 +52,7 @@ pub struct Delivery {
 
 impl Delivery {
     pub fn new(args: &DeliveryArgs) -> Self {
-        Self { args: args.clone(), locals: Vec::new(), pins_by_default: Vec::new() }
+        Self { kept: BTreeMap::new(), args: args.clone(), locals: Vec::new(), pins_by_default: Vec::new() }
     }
 
     /// Makes the checks that need no image, and then builds. `objects` are those of the manifests, and `command`
@@ -119,11 +130,27 @@ impl Delivery {
             }
             return Ok(None);
         };
+        for workload in &mut services {
+            let container = containers::first(workload);
+            // `--ship` may have replaced the tag.
+            let kept = self.kept.get(container.text("name")).filter(|_| tag(container).is_some());
+            match kept.zip(containers::image(container)) {
+                Some((Kept::Pinned(image), _)) => {
+                    containers::all_mut(workload).for_each(|container| containers::set_image(container, image));
+                }
+                Some((Kept::Shipped(local), image)) => {
+                    shipper.replace(&image, local, std::iter::once(workload)).await?
+                }
+                None => {}
+            }
+        }
         project.ship(cluster, &mut shipper).await?;
         shipper.confirm().await?;
         let Live { images, workloads, .. } = project.live(&cluster.remote).await?;
         let by_default = self.pins_by_default.get(cluster.position.unwrap_or(0)) == Some(&true);
-        let is_pinned = self.args.pin_images.unwrap_or(by_default || pins::is_marked(&workloads));
+        project.data.is_deployed = !workloads.is_empty();
+        let keeps_pins = self.kept.values().any(|kept| matches!(kept, Kept::Pinned(_)));
+        let is_pinned = self.args.pin_images.unwrap_or(by_default || keeps_pins || pins::is_marked(&workloads));
         if is_pinned {
             self.pin(cluster, namespace, objects, &mut services, workloads).await?;
         } else if self.args.pull {

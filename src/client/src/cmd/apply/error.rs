@@ -6,6 +6,8 @@ use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 use super::build::BuildError;
+use super::data::error::DataError;
+use super::move_in::error::MoveError;
 use super::targets::TargetError;
 use crate::cmd::files::label;
 use crate::cmd::image::error::ImageError;
@@ -24,6 +26,10 @@ pub enum ApplyError {
     Build(#[from] BuildError),
     #[error(transparent)]
     Target(#[from] TargetError),
+    #[error(transparent)]
+    Data(#[from] DataError),
+    #[error(transparent)]
+    Move(#[from] MoveError),
     #[error(
         "nothing was applied: your Docker's image of services.{service} is for {image}, not linux/{wanted}; \
          apply without --no-build"

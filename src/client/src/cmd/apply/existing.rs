@@ -70,10 +70,10 @@ pub async fn read_workloads(remote: &Remote, namespace: &str, objects: &[Value])
     futures::stream::iter(reads).buffered(CONCURRENCY).try_collect().await
 }
 
-/// Makes no request for a project without claims, host paths and Jobs.
-pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<(Existing, Classes), RemoteError> {
+/// Also returns the namespace's claims. Makes no request for a project without claims, host paths and Jobs.
+pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<(Existing, Classes, Vec<Value>), RemoteError> {
     let (namespace, of_project) = scope(conversion);
-    let (mut existing, classes) = read_data(remote, conversion, &namespace, &of_project).await?;
+    let (mut existing, classes, claims) = read_data(remote, conversion, &namespace, &of_project).await?;
     if conversion.converted.objects.iter().any(|object| object["kind"] == "Job") {
         let jobs = match list(remote, &format!("/apis/batch/v1/namespaces/{namespace}/jobs?{of_project}")).await {
             Err(RemoteError::Refused { code: 403, message }) => {
@@ -85,7 +85,7 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<(Existing,
         let staying = jobs.iter().map(|job| &job["metadata"]).filter(|job| job["deletionTimestamp"].is_null());
         existing.jobs = staying.filter_map(|job| job["name"].as_str()).map(str::to_owned).collect();
     }
-    Ok((existing, classes))
+    Ok((existing, classes, claims))
 }
 
 /// The Services in the project's namespace, and whether that is a team's. The apply reports a lack of rights.
@@ -121,17 +121,17 @@ async fn read_data(
     conversion: &Conversion,
     namespace: &str,
     of_project: &str,
-) -> Result<(Existing, Classes), RemoteError> {
+) -> Result<(Existing, Classes, Vec<Value>), RemoteError> {
     let objects = &conversion.converted.objects;
     if !objects.iter().any(|object| holds_data(&object["spec"]["template"])) {
-        return Ok((Existing::of(&[], &[], &[]), Classes::default()));
+        return Ok((Existing::of(&[], &[], &[]), Classes::default(), Vec::new()));
     }
     let claims = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims");
     let claims = match list(remote, &claims).await {
         // Without the list, a global service could be given new directories in place of its claim.
         Err(RemoteError::Refused { code: 403, message }) if !objects.iter().any(has_per_node_volume) => {
             errln!("Warning: cannot look for the project's existing data: {message}");
-            return Ok((Existing::default(), Classes::default()));
+            return Ok((Existing::default(), Classes::default(), Vec::new()));
         }
         claims => claims?,
     };
@@ -148,7 +148,7 @@ async fn read_data(
         Err(RemoteError::Refused { code: 403, .. }) => Vec::new(),
         classes => classes?,
     };
-    Ok((Existing::of(&claims, &pods, &classes), Classes::of(&claims, &classes)))
+    Ok((Existing::of(&claims, &pods, &classes), Classes::of(&claims, &classes), claims))
 }
 
 fn has_per_node_volume(workload: &Value) -> bool {

@@ -169,7 +169,7 @@ impl First<'_> {
         self.manifests.namespace.as_deref().unwrap_or(self.cluster.remote.namespace())
     }
 
-    fn client(&self) -> Client<'_> {
+    pub fn client(&self) -> Client<'_> {
         let (remote, args) = (&self.cluster.remote, self.request.args);
         Client { remote, namespace: self.namespace(), manager: &args.field_manager, force: args.force_conflicts }
     }

@@ -3,6 +3,7 @@
 mod build;
 mod containers;
 mod contexts;
+mod data;
 mod delivery;
 pub mod diff;
 mod docker;
@@ -12,6 +13,7 @@ mod fingerprint;
 mod first;
 mod images;
 mod loopback;
+mod move_in;
 mod neighbours;
 mod nodes;
 mod pins;
@@ -37,9 +39,14 @@ use crate::cmd::output::Output;
 use crate::cmd::release::api::{self, seconds};
 use crate::cmd::release::cluster::Cluster;
 use error::ApplyError;
-use first::{First, changes_objects};
+use first::{First, Plan, changes_objects};
+use move_in::error::MoveError;
 use request::{Request, RequestArgs, Watch};
 use sources::{Manifests, SourceArgs, Sources};
+
+/// A move decides these itself.
+const NOT_WITH_MOVE_IN: [&str; 7] =
+    ["release", "prune", "pull", "pin_images", "rollback_on_failure", "idempotency_key", "output"];
 
 /// Arguments of `barque apply`.
 #[derive(Debug, Args)]
@@ -66,6 +73,12 @@ pub struct ApplyArgs {
     /// Replace Pods even if their nodes cannot get the new image.
     #[arg(long)]
     skip_image_check: bool,
+    /// Compose: stop the project in your Docker, copy its data into claims, and apply it. Starts it again on a failure.
+    #[arg(long, conflicts_with_all = NOT_WITH_MOVE_IN)]
+    move_in: bool,
+    /// With --move-in: do not ask.
+    #[arg(long, short, requires = "move_in")]
+    yes: bool,
     /// Repeating the command with the same key returns the first result [default: random].
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
@@ -103,12 +116,14 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     if args.output == Format::Yaml && clusters.len() > 1 {
         return Err(ApplyError::YamlOfSeveral);
     }
+    if args.output == Format::Yaml {
+        sources.refuse_copies();
+    }
     // Before the builds, during which another apply may overtake this one.
     let mut tickets = Vec::new();
     for cluster in clusters.iter().filter(|_| !dry_run) {
         tickets.push(api::ticket(&cluster.remote).await);
     }
-    sources.prepare(&clusters, !dry_run).await?;
     let key = args.idempotency_key.clone().unwrap_or_else(|| World::system().new_uid());
     let watch = Watch {
         rollback: args.rollback_on_failure,
@@ -118,6 +133,11 @@ pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     };
     let checks_images = !dry_run && !args.skip_image_check;
     let request = Request { args: &args.request, watch, dry_run, key: &key, tickets: &tickets, checks_images };
+    if args.move_in {
+        let [cluster] = clusters.as_slice() else { return Err(MoveError::Usage.into()) };
+        return move_in::run(cluster, &mut sources, request, args.yes).await;
+    }
+    sources.prepare(&clusters, !dry_run).await?;
     if let [cluster] = clusters.as_slice() {
         let manifests = sources.manifests(Some(cluster), dry_run).await?;
         return apply(cluster, &manifests, request, args.output).await;
@@ -133,7 +153,26 @@ async fn apply(
     format: Format,
 ) -> Result<(), ApplyError> {
     let first = First { cluster, manifests, request };
-    let (plan, mut response) = first.send().await?;
+    let Some(Recorded { plan, id, is_own }) = record(&first, format).await? else { return Ok(()) };
+    // A project's images have been inspected, and a wait shows what the nodes say.
+    if is_own && manifests.project.is_none() && !request.watch.wait {
+        images::warn_of_missing(cluster, manifests).await;
+    }
+    first.finish(&plan, &id, is_own).await
+}
+
+/// An apply that has become a revision.
+struct Recorded {
+    plan: Plan,
+    id: RevisionId,
+    /// This command has changed objects with it.
+    is_own: bool,
+}
+
+/// Sends the apply, and prints its result. `None` if nothing is left to wait for.
+async fn record(first: &First<'_>, format: Format) -> Result<Option<Recorded>, ApplyError> {
+    let &First { cluster, manifests, request } = first;
+    let (plan, mut response) = data::plain::send(first).await?;
     if let Some(json) = request::json_of(&mut response).filter(|_| format == Format::Json) {
         diff::mask_previous(json);
         outln!("{json:#}");
@@ -146,10 +185,10 @@ async fn apply(
     }
     if request.dry_run {
         err!("{}", plan.lines(""));
-        return Ok(());
+        return Ok(None);
     }
     let Some(recorded) = &applied.release else {
-        return if request.watch.wait { Err(ApplyError::Unrecorded) } else { Ok(()) };
+        return if request.watch.wait { Err(ApplyError::Unrecorded) } else { Ok(None) };
     };
     let RevisionId { namespace, name, revision } = &recorded.id;
     let remark = match (recorded.created, request.watch.rollback || manifests.rollback.is_some()) {
@@ -158,12 +197,7 @@ async fn apply(
         (false, _) => ", unchanged",
     };
     cluster.note(format!("Release {namespace}/{name}: revision {revision}{remark}."));
-    let is_own = recorded.created && changes_objects(&applied);
-    // A project's images have been inspected, and a wait shows what the nodes say.
-    if is_own && manifests.project.is_none() && !request.watch.wait {
-        images::warn_of_missing(cluster, manifests).await;
-    }
-    first.finish(&plan, &recorded.id, is_own).await
+    Ok(Some(Recorded { plan, id: recorded.id.clone(), is_own: recorded.created && changes_objects(&applied) }))
 }
 
 /// Without the hooks for rollbacks and deletions, which kubectl would start at once.

@@ -60,15 +60,21 @@ impl Nodes {
         if nodes.architectures.len() == 1 {
             return Ok(nodes);
         }
-        let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
-        let own = read_if_allowed(remote, &format!("/api/v1/namespaces/{}", encode(namespace))).await?;
-        let selector = encode(own["metadata"]["annotations"].text(NAMESPACE_SELECTOR));
-        let list = read_if_allowed(remote, &format!("/api/v1/nodes?labelSelector={selector}")).await?;
-        nodes.listed = list.list("items").iter().filter(|node| runs_images(node)).cloned().collect();
+        nodes.listed = Self::all(remote, namespace).await?.listed;
         if !nodes.listed.is_empty() {
             nodes.architectures = nodes.listed.iter().map(|node| architecture_of(node).to_owned()).collect();
         }
         Ok(nodes)
+    }
+
+    /// Only lists the nodes that the namespace's Pods can run on, whatever their architectures.
+    pub async fn all(remote: &Remote, namespace: &str) -> Result<Self, RemoteError> {
+        let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
+        let own = read_if_allowed(remote, &format!("/api/v1/namespaces/{}", encode(namespace))).await?;
+        let selector = encode(own["metadata"]["annotations"].text(NAMESPACE_SELECTOR));
+        let list = read_if_allowed(remote, &format!("/api/v1/nodes?labelSelector={selector}")).await?;
+        let listed = list.list("items").iter().filter(|node| runs_images(node)).cloned().collect();
+        Ok(Self { listed, ..Self::default() })
     }
 
     /// The listed nodes that a workload selects. Tainted ones count only if it may tolerate them, or has no others.
@@ -98,7 +104,7 @@ impl Nodes {
 }
 
 /// Null if it is absent or forbidden.
-async fn read_if_allowed(remote: &Remote, path: &str) -> Result<Value, RemoteError> {
+pub async fn read_if_allowed(remote: &Remote, path: &str) -> Result<Value, RemoteError> {
     match remote.json(Method::GET, path, None).await {
         Err(RemoteError::Refused { code: 403 | 404, .. }) => Ok(Value::Null),
         found => found,

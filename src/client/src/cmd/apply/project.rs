@@ -11,8 +11,8 @@ use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::Image;
 use barque_api::validation::Fields as _;
 use barque_compose::{
-    Choices, Conversion, Images, Input, OptionalBuild, Options, Recipe, Warning, convert_with_choices, optional_builds,
-    recipes,
+    Choices, Conversion, Images, Input, OptionalBuild, Options, Recipe, Volumes, Warning, convert_with_choices,
+    optional_builds, recipes, volumes,
 };
 use barque_images::Reference;
 use barque_images::shipped::Name;
@@ -22,8 +22,10 @@ use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 
 use super::build::Settings;
+use super::data::{self, Data, Subject};
 use super::error::{ApplyError, unreadable};
 use super::existing::Live;
+use super::move_in::error::MoveError;
 use super::nodes::{Nodes, selected_architecture};
 use super::shipping::Shipper;
 use super::tags::{Lookup, tag};
@@ -80,6 +82,8 @@ pub struct Project {
     /// Without built images, and without knowledge of any cluster.
     draft: Conversion,
     warned: BTreeSet<Warning>,
+    /// Of the present cluster.
+    pub data: Data,
 }
 
 impl Project {
@@ -116,7 +120,7 @@ impl Project {
         };
         let mut choices = Choices::default();
         (choices.ships, choices.adapts_bind_mounts) = (has_cluster || args.build, has_cluster);
-        choices.uses_recipes = true;
+        (choices.uses_recipes, choices.copies_directories) = (true, has_cluster);
         if args.build {
             choices.builds.extend(optional.iter().map(|it| it.service.clone()));
         }
@@ -135,6 +139,7 @@ impl Project {
             sources: BTreeMap::new(),
             draft,
             warned: BTreeSet::new(),
+            data: Data::default(),
         }))
     }
 
@@ -152,6 +157,50 @@ impl Project {
 
     pub fn ships(&self) -> bool {
         self.options.registry.is_none() && !self.draft.builds.is_empty()
+    }
+
+    /// Makes a writable `./directory` with files an error again.
+    pub fn refuse_copies(&mut self) {
+        self.choices.copies_directories = false;
+    }
+
+    /// Makes the conversions expect the data in Docker, and returns the project's name there.
+    pub fn move_in(&mut self) -> Result<String, ApplyError> {
+        self.choices.moves_in = true;
+        Ok(volumes(&self.input, &self.directory, &self.options, &Images::default(), &self.choices)?.docker_project)
+    }
+
+    pub fn moves_in(&self) -> bool {
+        self.choices.moves_in
+    }
+
+    pub fn is_waived(&self, key: &str) -> bool {
+        self.options.waived.iter().any(|waived| waived == key)
+    }
+
+    /// `objects` are those of the last conversion.
+    pub fn subject<'a>(&'a self, cluster: &'a Cluster, objects: &'a [Value]) -> Subject<'a> {
+        Subject { cluster, namespace: self.namespace(), objects, data: &self.data, directory: &self.directory }
+    }
+
+    /// The objects for a cluster before anything is built or pulled, if the images declare what `known` says.
+    pub async fn preview(
+        &mut self,
+        remote: &Remote,
+        known: &BTreeMap<String, Image>,
+    ) -> Result<Vec<Value>, ApplyError> {
+        let Live { mut images, workloads, .. } = self.live(remote).await?;
+        for inspection in images.inspections(&self.draft) {
+            if let Some(image) = known.get(&inspection.image) {
+                images.learn(&inspection, image.clone());
+            }
+        }
+        self.data.is_deployed = !workloads.is_empty();
+        Ok(self.convert_for(Some(remote), &images).await?.converted.objects)
+    }
+
+    pub fn drafts(&self) -> &[Value] {
+        &self.draft.converted.objects
     }
 
     /// Drafts of the workloads whose images are not built.
@@ -333,9 +382,21 @@ impl Project {
         if let Some(remote) = remote {
             self.choices.publishes_at_loopback = super::loopback::can_publish(remote, self.namespace()).await?;
             let draft = self.converted(&self.options, images)?;
-            (options.existing, self.choices.classes) = existing::read(remote, &draft).await?;
+            (options.existing, self.choices.classes, self.data.claims) = existing::read(remote, &draft).await?;
         }
-        let mut conversion = self.converted(&options, images)?;
+        // Only a claim that is known to be new is filled.
+        let (is_known, mut choices) = (options.existing.is_known, self.choices.clone());
+        choices.copies_directories &= is_known;
+        let mut conversion = convert_with_choices(&self.input, &self.directory, &options, images, &choices)?;
+        let is_new = |object: &Value| data::is_claim(object) && self.data.stored(data::name(object)).is_none();
+        self.data.volumes = if is_known && (!self.data.is_deployed || conversion.converted.objects.iter().any(is_new)) {
+            volumes(&self.input, &self.directory, &options, images, &choices)?
+        } else {
+            Volumes::default()
+        };
+        if choices.moves_in && !is_known {
+            return Err(MoveError::Unlisted.into());
+        }
         for object in &mut conversion.converted.objects {
             if let Some(sources) = self.sources.get(containers::first(object).text("name")) {
                 object["metadata"]["annotations"][SOURCES] = json!(sources);

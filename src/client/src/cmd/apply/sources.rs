@@ -14,15 +14,19 @@ use clap::{Args, Command};
 use serde_json::Value;
 
 use super::ApplyArgs;
-use super::delivery::{Delivery, DeliveryArgs};
+use super::data::plain::{self, Guard};
+use super::data::transfers::Transfers;
+use super::data::{FINISHED, WAIVER};
+use super::delivery::{Delivery, DeliveryArgs, Kept};
 use super::error::{ApplyError, unreadable};
 use super::project::{ComposeArgs, Project};
 use super::repeat::{self, Repeat};
 use crate::cmd::current_project::{ComposeFiles, environment};
 use crate::cmd::files::{MAX_FILE_BYTES, STDIN, files_in, label, read_text};
 use crate::cmd::release::cluster::Cluster;
-use crate::cmd::remedy::{quoted, repeated};
+use crate::cmd::remedy::{Remedy, quoted, repeated};
 
+const COMMAND: &str = "barque apply";
 const MAX_NAME_CHARS: usize = 63;
 const TTL: &str = "ttlSecondsAfterFinished";
 /// Options of [`SourceArgs`] that are meant for one apply, or would keep a lost image from being built.
@@ -56,7 +60,7 @@ impl SourceArgs {
         let options = repeated(&Self::augment_args(Command::new("")).args(others), &NOT_REPEATED);
         let texts: Vec<&str> = compose.files.iter().map(|(_, text)| text.as_str()).collect();
         Repeat {
-            command: format!("barque apply{options}"),
+            command: format!("{COMMAND}{options}"),
             project: project.map(|it| it.name().to_owned()),
             directory: std::env::current_dir().ok().map(|it| it.display().to_string()),
             reads_standard_input: self.filename.iter().any(|path| path == Path::new(STDIN)),
@@ -79,6 +83,8 @@ pub struct Manifests {
     pub rollback: Option<u64>,
     /// The name of the release if nothing else gives one.
     pub stem: String,
+    /// The copies into new claims, which precede the apply.
+    pub transfers: Transfers,
 }
 
 /// Whether it is a Job that completes before the rest is applied.
@@ -103,6 +109,7 @@ impl Manifests {
             project: project.clone(),
             rollback: *rollback,
             stem: stem.clone(),
+            transfers: Transfers::default(),
         }
     }
 
@@ -198,6 +205,33 @@ impl Sources {
         Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery), repeat })
     }
 
+    /// `None` if there is none, or if there are manifests too.
+    pub fn only_project(&mut self) -> Option<&mut Project> {
+        self.project.as_mut().filter(|_| self.manifests.objects.is_empty())
+    }
+
+    /// For manifests that are printed: whoever applies them copies nothing.
+    pub fn refuse_copies(&mut self) {
+        if let Some(project) = &mut self.project {
+            project.refuse_copies();
+        }
+    }
+
+    pub fn keep_images(&mut self, kept: BTreeMap<String, Kept>) {
+        self.delivery.kept = kept;
+    }
+
+    /// How to ship the images again.
+    pub fn repeat_text(&self) -> String {
+        self.repeat.text()
+    }
+
+    /// The command that moves these files' project in.
+    pub fn move_in_command(&self, cluster: &Cluster) -> String {
+        let options = self.repeat.command.trim_start_matches(COMMAND);
+        format!("{}{options}", cluster.command(&Remedy::new("barque apply --move-in", &[])))
+    }
+
     /// Builds the images of a Compose project, and finds those of `--ship`.
     pub async fn prepare(&mut self, clusters: &[Cluster], push: bool) -> Result<(), ApplyError> {
         if let Some(project) = &self.project {
@@ -235,7 +269,13 @@ impl Sources {
             (None, Some(project)) => Some(project.convert_for(None, &Images::default()).await?),
             (None, None) => None,
         };
-        if let Some((project, conversion)) = self.project.as_ref().zip(conversion) {
+        if let Some((project, mut conversion)) = self.project.as_ref().zip(conversion) {
+            if let Some(cluster) = cluster.filter(|_| !project.moves_in()) {
+                let (objects, command) = (&mut conversion.converted.objects, self.move_in_command(cluster));
+                let guard = Guard { is_waived: project.is_waived(WAIVER), dry_run, command: &command };
+                manifests.transfers = plain::prepare(project.subject(cluster, objects), guard).await?;
+                manifests.transfers.edit(objects, FINISHED, false);
+            }
             manifests.add(&project.origin, conversion.converted.objects);
             manifests.namespace.get_or_insert(conversion.converted.namespace);
             manifests.project = Some(conversion.project);

@@ -1,0 +1,65 @@
+//! The cluster's copy of the project: whether there is one, and how it is stopped again.
+
+use std::time::Duration;
+
+use barque_admin::routes::releases::{ListRevisions, Remove, RevisionId};
+use barque_api::validation::Fields as _;
+use reqwest::Method;
+use serde_json::Value;
+
+use super::error::MoveError;
+use crate::cmd::apply::containers::pod_spec;
+use crate::cmd::apply::error::ApplyError;
+use crate::cmd::release::cluster::Cluster;
+use crate::cmd::release::poll::Poll;
+use crate::cmd::remedy::Remedy;
+
+/// Beyond the Pods' own grace periods.
+const END_TIMEOUT: Duration = Duration::from_mins(2);
+
+#[derive(Clone, Copy)]
+pub struct Release<'a> {
+    pub cluster: &'a Cluster,
+    pub namespace: &'a str,
+    /// Also the project's.
+    pub name: &'a str,
+}
+
+impl Release<'_> {
+    /// Removes all but the claims, and returns whether there was anything to remove.
+    pub async fn remove(self, dry_run: bool) -> Result<bool, ApplyError> {
+        let remote = &self.cluster.remote;
+        let list = ListRevisions { namespace: self.namespace.to_owned(), name: self.name.to_owned() };
+        let Some(head) = remote.call(list).await?.body.items.pop() else { return Ok(false) };
+        let RevisionId { namespace, name, revision } = head.id;
+        let request = Remove { namespace, name, revision, dry_run: dry_run.then(|| "All".to_owned()) };
+        Ok(!remote.call(request).await?.body.pruned.is_empty())
+    }
+
+    /// Returns once no Pod of these `objects` is left.
+    pub async fn stop(self, objects: &[Value]) -> Result<(), ApplyError> {
+        self.remove(false).await?;
+        let grace = objects.iter().filter_map(|object| pod_spec(object)["terminationGracePeriodSeconds"].as_u64());
+        let mut poll = Poll::new(END_TIMEOUT.saturating_add(Duration::from_secs(grace.max().unwrap_or(0))));
+        let Self { namespace, name, .. } = self;
+        let pods = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app.kubernetes.io%2Fpart-of%3D{name}");
+        while poll.again().await {
+            let list = self.cluster.remote.json(Method::GET, &pods, None).await?;
+            let has_ended = |pod: &Value| matches!(pod["status"].text("phase"), "Succeeded" | "Failed");
+            if list.list("items").iter().all(has_ended) {
+                return Ok(());
+            }
+        }
+        Err(MoveError::StillRuns.into())
+    }
+
+    pub fn removal(self) -> String {
+        self.cluster.command(&Remedy::new("barque remove {} -n {}", &[self.name, self.namespace]))
+    }
+
+    /// The commands that do what [`Self::stop`] does.
+    pub fn way_back(self) -> Vec<String> {
+        let wait = "kubectl -n {} wait --for=delete pod -l app.kubernetes.io/part-of={} --timeout=10m";
+        vec![self.removal(), self.cluster.command(&Remedy::new(wait, &[self.namespace, self.name]))]
+    }
+}
