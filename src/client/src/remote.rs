@@ -34,7 +34,7 @@ pub enum RemoteCommand {
     /// Inspect and operate a running cluster.
     Cluster(ClusterArgs),
     /// Back up and restore volumes, and list, move or abandon node-local ones.
-    Volume(VolumeArgs),
+    Volume(Box<VolumeArgs>),
     /// Ship local images to the cluster without a registry, and list or remove them.
     Image(ImageArgs),
     /// Open the web console, logged in with the kubeconfig's credentials.
@@ -81,7 +81,7 @@ impl RemoteCommand {
             Self::Console(args) => Ok(runtime()?.block_on(console::run(args))?),
             Self::Status(args) => runtime()?.block_on(status::run(args)),
             Self::Cluster(args) => runtime()?.block_on(cluster::run(args)),
-            Self::Volume(args) => run_to_end(runtime()?, volume::run(args)),
+            Self::Volume(args) => run_to_end(runtime()?, volume::run(*args)),
             Self::Image(args) => Ok(runtime()?.block_on(image::run(args))?),
         }
     }

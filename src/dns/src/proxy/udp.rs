@@ -1,6 +1,6 @@
 //! Forwards the datagrams of one UDP port. Each client has a flow, with its own socket for the replies.
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsRawFd as _;
@@ -56,11 +56,11 @@ pub async fn serve(socket: UdpSocket, target: SocketAddr, quota: Arc<Quota>) {
                     sleep(ACCEPT_BACKOFF).await;
                     continue;
                 };
-                if !queues.contains_key(&flow) {
+                if let Entry::Vacant(vacant) = queues.entry(flow) {
                     let Some(slot) = quota.acquire(flow.client.ip()) else { continue };
                     let (sender, queue) = mpsc::channel(QUEUE_LENGTH);
                     flows.push(run(&socket, flow, target, queue, slot));
-                    queues.insert(flow, sender);
+                    vacant.insert(sender);
                 }
                 let _ = queues[&flow].try_send(datagram);
             }

@@ -139,7 +139,7 @@ impl Delivery {
                     containers::all_mut(workload).for_each(|container| containers::set_image(container, image));
                 }
                 Some((Kept::Shipped(local), image)) => {
-                    shipper.replace(&image, local, std::iter::once(workload)).await?
+                    shipper.replace(&image, local, std::iter::once(workload)).await?;
                 }
                 None => {}
             }
