@@ -33,7 +33,7 @@ pub fn program(node: &Candidate, request: &Request, port: Port) -> Option<Taken>
     })?;
     let owner = if request.is_of_team { Owner::Unknown } else { listener.owner.clone() };
     let is_gone = listener.gone_since.is_some();
-    let user = format!("{owner} on node {}{}", node.name, if is_gone { ", which has just stopped" } else { "" });
+    let user = format!("{owner} on node {}{}", node.name, if is_gone { ", which is stopped" } else { "" });
     Some(Taken { port, user, is_temporary: is_gone || is_original(listener) })
 }
 

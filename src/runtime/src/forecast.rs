@@ -41,7 +41,7 @@ pub struct TakenPort {
     pub user: String,
     /// The user, if it is an object.
     pub holder: Option<Key>,
-    /// The user is the Compose project that the Service replaces, has just stopped, or is not known yet.
+    /// The user is the Compose project that the Service replaces, is stopped, or is not known yet.
     pub is_temporary: bool,
     /// A port that neither the cluster nor a Service uses.
     pub alternative: Option<u16>,

@@ -15,7 +15,7 @@ use barque_network::records::Protocol;
 use barque_process::{blocking, files, tick};
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::{ContainerSummary, PortSummary};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State, PortSummary};
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptions};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -95,7 +95,8 @@ fn save(file: &Path, report: &Report) -> io::Result<()> {
 }
 
 async fn containers(docker: &Docker) -> Result<Vec<Container>, Error> {
-    let listed = timeout(LIST_TIMEOUT, docker.list_containers(None::<ListContainersOptions>)).await;
+    let all = ListContainersOptions { all: true, ..ListContainersOptions::default() };
+    let listed = timeout(LIST_TIMEOUT, docker.list_containers(Some(all))).await;
     Ok(listed.map_err(|_| Error::RequestTimeoutError)??.into_iter().map(container).collect())
 }
 
@@ -113,6 +114,7 @@ fn container(summary: ContainerSummary) -> Container {
     container.name = name.map_or_else(|| container.id.clone(), str::to_owned);
     container.is_barque = labeled.contains_key(labels::UID);
     container.project = labeled.remove(COMPOSE_PROJECT);
+    container.is_stopped = matches!(summary.state, Some(State::CREATED | State::EXITED | State::DEAD));
     container.published = summary.ports.into_iter().flatten().filter_map(published).collect();
     container
 }
@@ -149,7 +151,8 @@ impl Network {
             let read = reader.read(&self.engine.docker).await;
             let (report, found) = match read {
                 Ok(mut all) => {
-                    known = Report::new(&all).after(&known, self.engine.world.now().as_second());
+                    let containers = reader.containers.as_deref().unwrap_or_default();
+                    known = Report::new(&all).after(&known, containers, self.engine.world.now().as_second());
                     all.extend(known.listeners().iter().filter(|it| it.gone_since.is_some()).cloned());
                     self.remember_shadowed(&all);
                     (known.clone(), Some(Arc::<[Listener]>::from(all)))
@@ -177,7 +180,7 @@ impl Network {
 
     /// Without the userland proxy, a published port need not have a listening socket.
     async fn watch_containers(&self, changed: &Notify) {
-        let filters = HashMap::from([("type", vec!["container"]), ("event", vec!["start", "die"])]);
+        let filters = HashMap::from([("type", vec!["container"]), ("event", vec!["start", "die", "destroy"])]);
         loop {
             let since = self.engine.world.now().as_second().to_string();
             let options = EventsOptionsBuilder::new().since(&since).filters(&filters).build();

@@ -46,7 +46,7 @@ fn judge(listeners: &[Listener], address: Option<IpAddr>, has_joined: bool) -> V
     let finding = |(owner, ports): (&Owner, String)| {
         let free = match owner {
             Owner::Container { project: Some(_), .. } => {
-                "stop the project, or move it in with `barque apply --move-in` in its directory".to_owned()
+                "run `docker compose down` in the project's directory; to keep the project, run `barque apply --move-in` there".to_owned()
             }
             Owner::Container { name, .. } => format!("run `docker stop {name}`"),
             _ => "stop it, or give it another port".to_owned(),

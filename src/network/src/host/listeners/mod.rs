@@ -104,7 +104,7 @@ impl Listener {
     }
 }
 
-/// A running container, as Docker lists it.
+/// A container, as Docker lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Container {
@@ -116,6 +116,8 @@ pub struct Container {
     pub project: Option<String>,
     /// Whether it belongs to a Pod.
     pub is_barque: bool,
+    /// Whether it exists without running.
+    pub is_stopped: bool,
     /// Its published ports, on the machine's side.
     pub published: Vec<(Protocol, IpAddr, u16)>,
 }
@@ -177,6 +179,7 @@ mod tests {
             container: container.map(str::to_owned),
         };
         let container = |name: &str, ports: &[u16]| Container {
+            is_stopped: false,
             id: name.to_owned(),
             name: name.to_owned(),
             project: Some("shop".to_owned()),

@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use barque_model::k8s_openapi::api::core::v1::{Node, NodeCondition};
 
-use super::{Listener, Owner};
+use super::{Container, Listener, Owner};
 use crate::records::Protocol;
 
 /// Type of the condition. Its status is `True` if the agent cannot tell, as with other conditions of faults.
@@ -53,16 +53,25 @@ impl Report {
 
     /// Adds the listeners of an earlier report that went a moment ago. Otherwise a restart of the program, or of
     /// the machine, would hand its port for good to a Service that waits for it. `now` is in Unix seconds.
-    pub fn after(mut self, earlier: &Self, now: i64) -> Self {
+    ///
+    /// A Compose project's stay while it has its `containers`: it is stopped for as long as its data is copied,
+    /// and must be able to run again if it fails to move in.
+    pub fn after(mut self, earlier: &Self, containers: &[Container], now: i64) -> Self {
         let Self::Known(all) = &mut self else { return self };
         let is_back = |old: &Listener| {
             let ends = [*old.ports.start(), *old.ports.end()];
             all.iter().any(|it| it.address == old.address && ends.iter().all(|end| it.has((old.protocol, *end))))
         };
         let is_recent = |old: &Listener| old.gone_since.is_none_or(|gone| gone.abs_diff(now) < GRACE_SECONDS);
-        let gone = earlier.listeners().iter().filter(|old| !is_back(old) && is_recent(old)).take(MAX_LISTENERS);
-        let gone: Vec<_> =
-            gone.map(|old| Listener { gone_since: old.gone_since.or(Some(now)), ..old.clone() }).collect();
+        let is_stopped = |old: &Listener| {
+            let is_owner = |container: &Container| container.owner().as_ref() == Some(&old.owner);
+            old.owner.project().is_some() && containers.iter().any(|it| it.is_stopped && is_owner(it))
+        };
+        let gone = earlier.listeners().iter().filter(|old| !is_back(old) && (is_recent(old) || is_stopped(old)));
+        let gone: Vec<_> = gone
+            .take(MAX_LISTENERS)
+            .map(|old| Listener { gone_since: old.gone_since.or(Some(now)), ..old.clone() })
+            .collect();
         all.extend(gone);
         self
     }
@@ -153,12 +162,12 @@ mod tests {
     #[test]
     fn a_listener_that_restarts_keeps_its_port_from_those_that_wait() {
         let present = Report::from_message("tcp :: 80 process nginx");
-        let gone = Report::new(&[]).after(&present, 1_000);
+        let gone = Report::new(&[]).after(&present, &[], 1_000);
         assert_eq!(gone, Report::from_message("tcp :: 80 process nginx @1000"));
         assert_eq!([900, 999].map(|created| gone.listeners()[0].excludes(created)), [true, false]);
-        assert_eq!(Report::new(&[]).after(&gone, 1_059), gone);
-        assert_eq!(Report::new(&[]).after(&gone, 1_060), Report::new(&[]));
-        assert_eq!(present.clone().after(&gone, 1_001), present);
+        assert_eq!(Report::new(&[]).after(&gone, &[], 1_059), gone);
+        assert_eq!(Report::new(&[]).after(&gone, &[], 1_060), Report::new(&[]));
+        assert_eq!(present.clone().after(&gone, &[], 1_001), present);
     }
 
     #[test]
@@ -168,5 +177,19 @@ mod tests {
         assert!(matches!(&report, Report::Known(kept) if kept.len() == MAX_LISTENERS + 1));
         assert!(report.listeners().iter().any(|it| it.has((Protocol::Tcp, 1_998))));
         assert_eq!(Report::new(&[parse("tcp 127.0.0.1 80 unknown").unwrap()]), Report::Known(Vec::new()));
+    }
+
+    #[test]
+    fn a_stopped_compose_project_keeps_its_ports_until_it_is_removed() {
+        for (project, is_kept) in [(Some("shop"), true), (None, false)] {
+            let published = vec![(Protocol::Tcp, [0, 0, 0, 0].into(), 80)];
+            let project = project.map(str::to_owned);
+            let running = Container { name: "web".to_owned(), project, published, ..Container::default() };
+            let present = Report::new(&super::super::foreign(&[], std::slice::from_ref(&running)));
+            let stopped = [Container { is_stopped: true, published: Vec::new(), ..running }];
+            let gone = Report::new(&[]).after(&present, &stopped, 1_000);
+            assert_eq!(Report::new(&[]).after(&gone, &stopped, 90_000) == gone, is_kept);
+            assert_eq!(Report::new(&[]).after(&gone, &[], 90_000), Report::new(&[]));
+        }
     }
 }
