@@ -27,6 +27,7 @@ use crate::status::{self, NAME};
 pub const SERVICES: &str = "services";
 const NODES: &str = "nodes";
 const SLICES: &str = "endpointslices.discovery.k8s.io";
+const INGRESS_ADDON: &str = "kube-system/traefik";
 /// Between checks of the holders' liveness, which causes no event in the store.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// Between plans without a cause. They notice host ports, and retry failed writes.
@@ -217,6 +218,10 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         request.is_of_team = barque_teams::review::team(picture, &record.key().object.namespace).is_some();
         request.yields_to_traefik =
             request.is_of_team && picture.find("ingressclasses.networking.k8s.io", "", "traefik").is_some();
+        if request.name == INGRESS_ADDON {
+            let ingresses = picture.list("ingresses.networking.k8s.io", None);
+            request.projects.extend(ingresses.filter_map(|it| it.object().label(model::PROJECT).map(str::to_owned)));
+        }
         let slices = self.slices.lookup(&picture.view, picture, &request.name);
         for slice in slices.iter().filter_map(|it| it.typed::<EndpointSlice>().ok()).filter(|it| gets_traffic(it)) {
             for endpoint in slice.endpoints.iter().flatten() {

@@ -24,7 +24,7 @@ pub fn program(node: &Candidate, request: &Request, port: Port) -> Option<Taken>
     // The label has dashes where Docker's name may have underscores.
     let is_original = |listener: &Listener| {
         let project = listener.owner.project().map(|name| name.replace('_', "-"));
-        project.is_some_and(|name| request.project.as_deref() == Some(name.trim_matches('-')))
+        project.is_some_and(|name| request.projects.contains(name.trim_matches('-')))
     };
     let listener = report.listeners().iter().find(|it| {
         it.has(port)

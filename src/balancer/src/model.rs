@@ -19,8 +19,8 @@ const POOL: &str = "barque.io/load-balancer-pool";
 const ADDRESSES: &str = "barque.io/load-balancer-ips";
 /// Label of nodes that take no load balancer traffic.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// Label of a Service that names its Compose project.
-const PROJECT: &str = "app.kubernetes.io/part-of";
+/// Label that names an object's Compose project.
+pub(crate) const PROJECT: &str = "app.kubernetes.io/part-of";
 /// Key of the taint of silent nodes.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
@@ -142,8 +142,8 @@ pub struct Request {
     pub yields_to_traefik: bool,
     /// It is a team's, which must not learn what else runs on the machines.
     pub is_of_team: bool,
-    /// The Compose project that it was converted from.
-    pub project: Option<String>,
+    /// The Compose projects whose clients it takes over: its own, or for the ingress add-on those with an Ingress.
+    pub projects: BTreeSet<String>,
     /// Its creation, in Unix seconds.
     pub created: i64,
 }
@@ -170,7 +170,7 @@ impl Request {
             yields_to_traefik: false,
             is_of_team: false,
             created: service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
-            project: service.metadata.labels.as_ref().and_then(|labels| labels.get(PROJECT).cloned()),
+            projects: service.metadata.labels.iter().filter_map(|labels| labels.get(PROJECT).cloned()).collect(),
             granted: granted_ports(service).unwrap_or_default(),
         }
     }

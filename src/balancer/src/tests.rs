@@ -254,7 +254,7 @@ fn a_program_keeps_its_port_unless_the_service_was_first() {
         ("tcp :: 80 process nginx @1000", Request { created: 1_000, ..service("a") }, "[10.0.0.1, 10.0.0.2]; ok"),
         (
             "tcp :: 80 container web shop @1000",
-            Request { project: Some("shop".into()), ..service("a") },
+            Request { projects: ["shop".into()].into(), ..service("a") },
             "[10.0.0.1, 10.0.0.2]; ok",
         ),
         // An added port costs the node nothing that it has.
@@ -289,7 +289,7 @@ fn a_forecast_waits_only_for_the_project_that_a_service_replaces() {
     let mut cluster = cluster(1, json!([]));
     cluster.nodes[0].listeners = listening("tcp :: 80 container web-1 my_shop; tcp :: 8080 process java");
     for (project, is_temporary) in [("my-shop", true), ("blog", false)] {
-        let all = forecast(&cluster, vec![Request { project: Some(project.to_owned()), ..service("a/web") }]);
+        let all = forecast(&cluster, vec![Request { projects: [project.to_owned()].into(), ..service("a/web") }]);
         let taken = &all[0].taken[0];
         assert_eq!((taken.is_temporary, taken.alternative, &taken.holder), (is_temporary, Some(8081), &None));
     }

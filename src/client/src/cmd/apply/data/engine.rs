@@ -69,6 +69,13 @@ pub struct Config {
 #[serde(rename_all = "PascalCase")]
 struct HostConfig {
     restart_policy: RestartPolicy,
+    port_bindings: Option<BTreeMap<String, Option<Vec<PortBinding>>>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct PortBinding {
+    host_port: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -210,6 +217,12 @@ impl Container {
     pub fn service(&self) -> String {
         let lowercase = self.compose_label("service").to_ascii_lowercase();
         lowercase.replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
+    }
+
+    /// Whether it publishes a port that the ingress add-on needs.
+    pub fn has_web_port(&self) -> bool {
+        let mut bindings = self.host_config.port_bindings.iter().flat_map(BTreeMap::values).flatten().flatten();
+        bindings.any(|binding| matches!(binding.host_port.as_str(), "80" | "443"))
     }
 
     /// As `docker update --restart` takes it. `None` if Docker never restarts it.

@@ -45,7 +45,6 @@ pub async fn run(
     let (command, again) = (sources.repeat_text(), sources.move_in_command(cluster));
     let project = sources.only_project().ok_or(MoveError::Usage)?;
     let (namespace, release_name) = (project.namespace().to_owned(), project.name().to_owned());
-    let release = Release { cluster, namespace: &namespace, name: &release_name };
     let docker_project = project.move_in()?;
     let (engine, nodes) = (Engine::read().await?, Nodes::all(&cluster.remote, &namespace).await?);
     let (members, home) = (engine.of_project(&docker_project), engine.node(&nodes.listed));
@@ -54,6 +53,10 @@ pub async fn run(
     let is_only_node = home.is_some() && nodes.listed.len() == 1;
     let versions = images::choose(cluster, project, &members, is_only_node, &command).await?;
     let drafts = project.preview(&cluster.remote, &versions.descriptions).await?;
+    let replaces_proxy = home.is_some()
+        && members.iter().any(|member| member.has_web_port())
+        && drafts.iter().any(|object| object["kind"] == "Ingress");
+    let release = Release { cluster, namespace: &namespace, name: &release_name, replaces_proxy };
     let subject = project.subject(cluster, &drafts);
     check_is_new(subject, release).await?;
     let mounts = find_sources(subject, &engine)?;
