@@ -1,6 +1,8 @@
 //! `barque install`: from a bare machine to a running master, node or both.
 //! Every step is skipped if its result exists.
 
+mod unapplied;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,7 +27,7 @@ use crate::error::Error;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use crate::invitation::Invitation;
 use crate::restore::{self, Restore};
-use crate::{api, detect, master, needrestart, node, ready, relocate, systemd, unapplied};
+use crate::{api, detect, master, needrestart, node, ready, relocate, systemd};
 
 const TOKEN_MINUTES: u64 = 60;
 const APPROVAL_TIMEOUT: Duration = Duration::from_hours(1);

@@ -27,7 +27,6 @@ mod relocate;
 pub mod reset;
 pub mod restore;
 mod systemd;
-mod unapplied;
 
 pub use certificate::keep_certificate_valid;
 pub use error::Error;

@@ -4,7 +4,7 @@ use barque_agent::Options;
 use barque_network::host::{self, Problem};
 use barque_network::topology::Topology;
 
-use super::firewall::denies_input;
+use super::network::firewall::denies_input;
 use super::report::Finding;
 use crate::program::run;
 

@@ -1,9 +1,7 @@
 //! `barque doctor`, and the preflight checks of the commands that install.
 
 mod capacity;
-mod clear_text;
 mod engine;
-mod firewall;
 mod host;
 pub(crate) mod ingress;
 mod machine;

@@ -8,10 +8,10 @@ use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_process::{err, out};
 use serde_json::{Value, json};
 
-use super::data::plain;
 use super::error::ApplyError;
 use super::first::{First, changes_objects};
 use super::request::{self, Request, Watch};
+use super::seeding;
 use super::sources::{Manifests, Sources};
 use crate::cmd::output::Output;
 use crate::cmd::release::api;
@@ -139,7 +139,7 @@ impl<'a> Step<'a> {
 
     async fn apply(&mut self, request: Request<'_>) -> Result<(), ApplyError> {
         let first = First { cluster: self.cluster, manifests: &self.manifests, request };
-        let (plan, response) = plain::send(&first).await?;
+        let (plan, response) = seeding::send(&first).await?;
         let applied = request::read(response, self.cluster, &plan.members)?;
         err!("{}", applied.lines(&self.cluster.prefix));
         let changes = changes_objects(&applied);

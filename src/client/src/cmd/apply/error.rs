@@ -1,13 +1,15 @@
 //! Why `barque apply` or `barque diff` failed.
 
+mod move_in;
+
 use std::path::Path;
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
+pub use self::move_in::MoveError;
 use super::build::BuildError;
 use super::data::error::DataError;
-use super::move_in::error::MoveError;
 use super::targets::TargetError;
 use crate::cmd::files::label;
 use crate::cmd::image::error::ImageError;

@@ -8,9 +8,9 @@ use barque_compose::{Images, Inspection};
 use barque_process::errln;
 use futures::StreamExt as _;
 use reqwest::Method;
+use serde_json::Value;
 
 use super::containers;
-use super::sources::Manifests;
 use super::tags::{Lookup, tag};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::inputs::namespace_of;
@@ -74,9 +74,8 @@ pub async fn inspect(
 
 /// Warns of the images in applied manifests that neither a node nor a registry has. It is silent if the cluster cannot
 /// tell soon: the apply has succeeded, and the rollout reports such an image too.
-pub async fn warn_of_missing(cluster: &Cluster, manifests: &Manifests) {
-    let objects = manifests.objects.as_slice();
-    let namespace = manifests.namespace.as_deref().unwrap_or(cluster.remote.namespace());
+pub async fn warn_of_missing(cluster: &Cluster, namespace: Option<&str>, objects: &[Value]) {
+    let namespace = namespace.unwrap_or(cluster.remote.namespace());
     let lookup = Lookup { namespace, objects, live: &[], pull: false };
     let Ok(Ok(resolved)) = tokio::time::timeout(SLOW, lookup.resolve(&cluster.remote, objects)).await else { return };
     for ((place, full), query, resolution) in resolved {

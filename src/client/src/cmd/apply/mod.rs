@@ -21,6 +21,7 @@ mod programs;
 mod project;
 mod repeat;
 mod request;
+mod seeding;
 mod shipping;
 mod sources;
 mod tags;
@@ -38,9 +39,8 @@ use clap::{Args, ValueEnum};
 use crate::cmd::output::Output;
 use crate::cmd::release::api::{self, seconds};
 use crate::cmd::release::cluster::Cluster;
-use error::ApplyError;
+use error::{ApplyError, MoveError};
 use first::{First, Plan, changes_objects};
-use move_in::error::MoveError;
 use request::{Request, RequestArgs, Watch};
 use sources::{Manifests, SourceArgs, Sources};
 
@@ -156,7 +156,7 @@ async fn apply(
     let Some(Recorded { plan, id, is_own }) = record(&first, format).await? else { return Ok(()) };
     // A project's images have been inspected, and a wait shows what the nodes say.
     if is_own && manifests.project.is_none() && !request.watch.wait {
-        images::warn_of_missing(cluster, manifests).await;
+        images::warn_of_missing(cluster, manifests.namespace.as_deref(), &manifests.objects).await;
     }
     first.finish(&plan, &id, is_own).await
 }
@@ -172,7 +172,7 @@ struct Recorded {
 /// Sends the apply, and prints its result. `None` if nothing is left to wait for.
 async fn record(first: &First<'_>, format: Format) -> Result<Option<Recorded>, ApplyError> {
     let &First { cluster, manifests, request } = first;
-    let (plan, mut response) = data::plain::send(first).await?;
+    let (plan, mut response) = seeding::send(first).await?;
     if let Some(json) = request::json_of(&mut response).filter(|_| format == Format::Json) {
         diff::mask_previous(json);
         outln!("{json:#}");

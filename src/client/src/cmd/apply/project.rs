@@ -23,9 +23,8 @@ use serde_json::{Value, json};
 
 use super::build::Settings;
 use super::data::{self, Data, Subject};
-use super::error::{ApplyError, unreadable};
+use super::error::{ApplyError, MoveError, unreadable};
 use super::existing::Live;
-use super::move_in::error::MoveError;
 use super::nodes::{Nodes, selected_architecture};
 use super::shipping::Shipper;
 use super::tags::{Lookup, tag};

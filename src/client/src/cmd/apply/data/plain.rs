@@ -10,13 +10,9 @@ use barque_compose::Origin;
 use super::engine::{Engine, describe};
 use super::error::DataError;
 use super::placement::claims_of;
-use super::transfers::{Transfers, create_namespace, discard};
+use super::transfers::Transfers;
 use super::{FINISHED, Subject, UNFINISHED, deletion, is_claim, name, originals, state};
-use crate::cmd::apply::error::ApplyError;
-use crate::cmd::apply::first::{First, Plan};
 use crate::cmd::apply::nodes::Nodes;
-use crate::cmd::apply::request::{Request, Response};
-use crate::cmd::release::prepull::cleanup::Deferral;
 use crate::cmd::remedy::quoted;
 use crate::cmd::volume::import::{Mount, Source};
 
@@ -110,31 +106,4 @@ fn left_behind(subject: Subject<'_>, engine: &Engine) -> Vec<String> {
         // It has data in several places.
         Err(_) => vec!["its containers' volumes".to_owned()],
     }
-}
-
-/// As [`First::send`], after the claims of new directories are filled. If nothing is applied, they are deleted again.
-pub async fn send(first: &First<'_>) -> Result<(Plan, Response), ApplyError> {
-    let (cluster, manifests, client) = (first.cluster, first.manifests, first.client());
-    if first.request.dry_run || manifests.transfers.items.is_empty() {
-        return first.send().await;
-    }
-    let plan = first.checkable().await?;
-    let trial = Request { dry_run: true, ..first.request }.send(cluster, &plan.manifests()).await?;
-    if trial.is_err() {
-        return Ok((plan, trial));
-    }
-    create_namespace(client, &manifests.objects).await?;
-    let (deferral, mut created) = (Deferral::begin(), Vec::new());
-    let filled = deferral.run(manifests.transfers.fill(cluster, client, &mut created)).await;
-    let sent = match filled.unwrap_or(Err(DataError::Interrupted)) {
-        Ok(()) => {
-            drop(deferral);
-            first.send().await
-        }
-        Err(error) => Err(error.into()),
-    };
-    if !matches!(sent, Ok((_, Ok(_))) | Err(ApplyError::UnknownOutcome { .. })) {
-        discard(cluster, client.namespace, &created).await;
-    }
-    sent
 }

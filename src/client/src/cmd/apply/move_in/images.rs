@@ -12,14 +12,13 @@ use barque_compose::Inspection;
 use barque_images::Reference;
 use serde_json::Value;
 
-use super::error::MoveError;
 use crate::cmd::apply::containers;
 use crate::cmd::apply::data::engine::{Container, QUERY_TIMEOUT, docker};
 use crate::cmd::apply::data::error::DataError;
 use crate::cmd::apply::data::placement::claims_of;
 use crate::cmd::apply::data::transfers::Transfers;
 use crate::cmd::apply::delivery::Kept;
-use crate::cmd::apply::error::ApplyError;
+use crate::cmd::apply::error::{ApplyError, MoveError};
 use crate::cmd::apply::project::Project;
 use crate::cmd::apply::tags::{Lookup, tag};
 use crate::cmd::image::local::Local;

@@ -3,7 +3,6 @@
 //! All that can be checked is checked before the original stops. From then on, every failure and every signal leads
 //! back to the original, whose volumes and directories are only ever read.
 
-pub mod error;
 mod images;
 mod original;
 mod plan;
@@ -20,7 +19,7 @@ use super::data::engine::Engine;
 use super::data::error::DataError;
 use super::data::transfers::{Home, Transfers, create_namespace, discard};
 use super::data::{FINISHED, Subject, UNFINISHED, WAIVER, deletion, is_claim, name, originals, state};
-use super::error::ApplyError;
+use super::error::{ApplyError, MoveError};
 use super::first::First;
 use super::nodes::Nodes;
 use super::request::{Request, Watch};
@@ -30,7 +29,6 @@ use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
 use crate::cmd::release::prepull::cleanup::Deferral;
 use crate::cmd::volume::import::{Mount, Source};
-use error::MoveError;
 use original::Original;
 use plan::Plan;
 use release::Release;

@@ -8,9 +8,8 @@ use barque_api::validation::Fields as _;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::error::MoveError;
 use crate::cmd::apply::containers::pod_spec;
-use crate::cmd::apply::error::ApplyError;
+use crate::cmd::apply::error::{ApplyError, MoveError};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::poll::Poll;
 use crate::cmd::remedy::Remedy;

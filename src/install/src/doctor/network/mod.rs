@@ -1,5 +1,8 @@
 //! The checks that depend on the cluster's Pod network: [`firewall`] and [`clear_text`].
 
+mod clear_text;
+pub(super) mod firewall;
+
 use barque_admin::join::ClusterNetworks;
 use barque_config::{PodNetworksConfig, ServerConfig, ServicesConfig, WireGuardConfig};
 use barque_network::records::{Backend, Settings};
@@ -7,7 +10,6 @@ use barque_network::topology::Topology;
 
 use super::ports::Joiner;
 use super::report::Finding;
-use super::{clear_text, firewall};
 use crate::detect;
 use crate::error::Error;
 

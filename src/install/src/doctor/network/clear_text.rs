@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use barque_network::addresses::{is_private, is_public};
 
-use super::report::Finding;
+use crate::doctor::report::Finding;
 
 const CHECK: &str = "traffic";
 const WIREGUARD: &str = "install wireguard-tools on every node, and run \
@@ -42,8 +42,8 @@ pub(super) fn judge(own: IpAddr, candidates: &[IpAddr], has_peers: bool, is_node
 
 #[cfg(test)]
 mod tests {
-    use super::super::report::{Level, Report};
     use super::*;
+    use crate::doctor::report::{Level, Report};
 
     fn check(addresses: &str, has_peers: bool, is_node: bool) -> Option<(Level, String)> {
         let addresses: Vec<IpAddr> = addresses.split(' ').map(|ip| ip.parse().unwrap()).collect();

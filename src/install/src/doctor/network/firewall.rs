@@ -16,10 +16,10 @@ use barque_network::probe::PROBE_PORT;
 use barque_network::reachability::CLOSED_PORT;
 use barque_network::records::{Backend, cidr};
 
-use super::network::PodNetwork;
-use super::ports::Joiner;
-use super::report::Finding;
+use super::PodNetwork;
 use crate::detect;
+use crate::doctor::ports::Joiner;
+use crate::doctor::report::Finding;
 use crate::program::{ProgramError, quoted, run};
 
 const CHECK: &str = "firewall";
@@ -106,7 +106,7 @@ async fn firewalld(uplink: Option<&Uplink>) -> Manager<'static> {
 }
 
 /// Whether the output of `iptables -S` denies incoming packets by default.
-pub(super) fn denies_input(rules: &str) -> bool {
+pub(crate) fn denies_input(rules: &str) -> bool {
     let denials = ["-P INPUT DROP", "-A INPUT -j DROP", "-A INPUT -j REJECT"];
     rules.lines().any(|line| denials.iter().any(|denial| line.starts_with(denial)))
 }
@@ -231,8 +231,8 @@ fn closed_ports(manager: &Manager<'_>, ports: &[Port]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::report::{Level, Report};
     use super::*;
+    use crate::doctor::report::{Level, Report};
 
     const API: Port = Port { protocol: "tcp", number: 6443, purpose: "the API" };
 

@@ -1,6 +1,6 @@
 //! Why a project was not moved in.
 
-use crate::cmd::apply::error::ApplyError;
+use super::ApplyError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {

@@ -12,8 +12,8 @@ use barque_process::files;
 use barque_raft::MemberRole;
 use serde_json::json;
 
+use super::Request;
 use crate::error::Error;
-use crate::install::Request;
 use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
 use crate::master::Place;
 use crate::program::quoted;
