@@ -91,10 +91,10 @@ async fn tls_server_name_is_sent_and_verified() {
     assert_eq!(seen["sni"], NAME);
     assert_eq!(seen["mtls"], true);
     assert_eq!(seen["impersonate-user"], "viewer");
-    for wrong in ["", "other.test"] {
-        let error = echo.get(vec![echo.kubeconfig(wrong, json!({}))]).await.unwrap_err();
-        assert!(error.is_connect() && chain(&error).contains("not valid for name"), "{}", chain(&error));
-    }
+    let error = echo.get(vec![echo.kubeconfig("other.test", json!({}))]).await.unwrap_err();
+    assert!(error.is_connect() && chain(&error).contains("not valid for name"), "{}", chain(&error));
+    // Without a name the address is verified, and a master's certificate has that of loopback.
+    assert_eq!(echo.get(vec![echo.kubeconfig("", json!({}))]).await.unwrap()["sni"], Value::Null);
 }
 
 #[tokio::test]

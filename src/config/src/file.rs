@@ -109,13 +109,13 @@ pub(crate) struct MasterFile {
     #[serde(default, skip_serializing_if = "is_default")]
     pub notifications: NotificationsConfig,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub ports: PortsConfig,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub releases: ReleasesConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub teams: TeamsConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub traefik: TraefikConfig,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub ports: PortsConfig,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -88,10 +88,10 @@ pub struct MasterOverlay {
     /// See [`MasterConfig::nodes`].
     pub nodes: NodesConfig,
     pub(crate) notifications: NotificationsConfig,
+    pub(crate) ports: PortsConfig,
     pub(crate) releases: ReleasesConfig,
     pub(crate) teams: TeamsConfig,
     pub(crate) traefik: TraefikConfig,
-    pub(crate) ports: PortsConfig,
 }
 
 impl MasterOverlay {
