@@ -218,8 +218,13 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         request.is_of_team = barque_teams::review::team(picture, &record.key().object.namespace).is_some();
         request.yields_to_traefik =
             request.is_of_team && picture.find("ingressclasses.networking.k8s.io", "", "traefik").is_some();
-        if request.name == INGRESS_ADDON {
+        // A team chooses its labels, and runs nothing on the machines.
+        if request.is_of_team {
+            request.projects.clear();
+        } else if request.name == INGRESS_ADDON {
             let ingresses = picture.list("ingresses.networking.k8s.io", None);
+            let ingresses =
+                ingresses.filter(|it| barque_teams::review::team(picture, &it.key().object.namespace).is_none());
             request.projects.extend(ingresses.filter_map(|it| it.object().label(model::PROJECT).map(str::to_owned)));
         }
         let slices = self.slices.lookup(&picture.view, picture, &request.name);

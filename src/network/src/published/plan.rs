@@ -53,21 +53,28 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
     // The older of two Services keeps a loopback port.
     offers.sort_by_key(|offer| offer.service.metadata.creation_timestamp.as_ref().map(|time| time.0));
     let mut plan = Plan::default();
-    for offer in offers {
-        let Some(spec) = offer.spec() else { continue };
-        let granted = granted_here(offer, facts.own);
+    let offers = || offers.iter().filter_map(|offer| Some((*offer, offer.spec()?)));
+    // Those that are only at loopback come first: they took a right that a load balancer does not need.
+    for (offer, spec) in offers() {
         let bound: Vec<Binding> = loopback_ports(offer.annotation(LOOPBACK_PORTS).unwrap_or_default()).collect();
-        for (port, entry) in ports(spec) {
+        for (port, _) in ports(spec) {
             for binding in LOOPBACK.into_iter().filter_map(|ip| binding(ip, port)).filter(|it| bound.contains(it)) {
                 plan.forward(offer, binding);
             }
-            if granted.contains(&port) {
-                plan.add_balanced(facts, offer, spec, port, entry);
-            }
+        }
+    }
+    for (offer, spec) in offers() {
+        let granted = granted_here(offer, facts.own);
+        for (port, entry) in ports(spec).filter(|(port, _)| granted.contains(port)) {
+            plan.add_balanced(facts, offer, spec, port, entry);
         }
     }
     plan.spare_other_services(facts.services);
     plan
+}
+
+fn name_of(offer: &Offer) -> String {
+    format!("{}/{}", offer.namespace(), offer.name())
 }
 
 fn ports(spec: &ServiceSpec) -> impl Iterator<Item = (Port, &ServicePort)> {
@@ -124,7 +131,7 @@ impl Plan {
     /// Gives a loopback port to a Service unless another has it, and returns its target.
     fn forward(&mut self, offer: &Offer, binding: Binding) -> Option<SocketAddr> {
         let target = SocketAddr::new(offer.cluster_ip()?.parse().ok()?, binding.address.port());
-        let name = format!("{}/{}", offer.namespace(), offer.name());
+        let name = name_of(offer);
         let owner = self.owners.entry(binding).or_insert_with(|| name.clone());
         if *owner != name {
             self.gaps.insert(format!("{binding} for Service {name}: Service {owner} has it"));
@@ -132,6 +139,15 @@ impl Plan {
         }
         self.forwards.insert(binding, target);
         Some(target)
+    }
+
+    /// Who else has a port at either address of `localhost`.
+    fn loopback_owner(&self, facts: &Facts<'_>, offer: &Offer, port: Port) -> Option<String> {
+        let mut services = LOOPBACK.into_iter().filter_map(|ip| self.owners.get(&binding(ip, port)?));
+        let mut programs = facts.listeners.into_iter().flatten();
+        let program = programs.find(|it| it.has(port) && LOOPBACK.contains(&it.address));
+        let service = services.find(|owner| **owner != name_of(offer)).map(|owner| format!("Service {owner}"));
+        service.or_else(|| program.map(|listener| listener.owner.to_string()))
     }
 
     fn add_balanced(&mut self, facts: &Facts<'_>, offer: &Offer, spec: &ServiceSpec, port: Port, entry: &ServicePort) {
@@ -162,6 +178,11 @@ impl Plan {
         let pods = local_pods(facts.inputs, offer, spec);
         // A socket at loopback would keep such a Pod from binding the same port.
         if pods.iter().any(|pod| pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true))) {
+            return;
+        }
+        // `localhost` has two addresses. Serving the free one would take the clients of the other's owner.
+        if let Some(owner) = self.loopback_owner(facts, offer, port) {
+            self.gaps.insert(format!("localhost:{number}/{protocol} for Service {}: {owner} has it", name_of(offer)));
             return;
         }
         // The proxy's connections come from the node, so whatever filters by the client's address would pass them.

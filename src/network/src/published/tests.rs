@@ -103,6 +103,7 @@ fn another_program_keeps_what_it_has_bound() {
     assert!(rules.contains("198.51.100.1 . tcp . 80 : accept"), "{rules}");
     assert_eq!(gaps, ["198.51.100.1:80/tcp: another program has it"]);
     assert_eq!(["0.0.0.0", "::", "127.0.0.1"].map(|address| beside(address).0.is_empty()), [true, true, false]);
+    assert!(beside("127.0.0.1").1.is_empty(), "clients of localhost try ::1 first");
 }
 
 #[test]
@@ -119,6 +120,13 @@ fn a_loopback_port_has_no_rule_and_stays_with_the_older_service() {
     assert!(rules.is_empty(), "{rules}");
     assert_eq!(proxied, ["127.0.0.1:5432"]);
     assert_eq!(gaps, ["127.0.0.1:5432 for Service a/db: Service b/db has it"]);
+
+    let mut later = database("a", "2026-02-01T00:00:00Z");
+    later["metadata"]["annotations"][LOOPBACK_PORTS] = json!("127.0.0.1:80");
+    later["spec"]["ports"][0]["port"] = json!(80);
+    let (_, proxied, gaps) = check(&[own(), later], Value::Null, &[]);
+    assert_eq!(proxied, ["127.0.0.1:80"]);
+    assert_eq!(gaps, ["localhost:80/tcp for Service ns/web: Service a/db has it"]);
 }
 
 #[test]
