@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use barque_api::volume_import::IMPORT;
 use serde_json::Value;
 
 use crate::existing::default_class;
@@ -19,6 +20,8 @@ pub struct Classes {
     sizes: BTreeMap<String, String>,
     /// The claims that have the annotation [`COPIED`].
     copied: BTreeSet<String>,
+    /// The claims that a restore or an import has made.
+    filled: BTreeSet<String>,
     default: Option<String>,
     /// Those whose volumes are RBD images.
     rbd: BTreeSet<String>,
@@ -32,7 +35,11 @@ impl Classes {
         let size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].as_str().map(str::to_owned);
         let rbd = classes.iter().filter(|it| it["provisioner"] == barque_api::rbd::PROVISIONER);
         let copied = claims.iter().filter(|claim| claim["metadata"]["annotations"][COPIED].is_string());
+        let is_filled = |claim: &&Value| {
+            claim["spec"]["dataSourceRef"].is_object() || claim["metadata"]["annotations"][IMPORT].is_string()
+        };
         Self {
+            filled: claims.iter().filter(is_filled).filter_map(name).collect(),
             copied: copied.filter_map(name).collect(),
             by_claim: claims.iter().filter_map(|claim| name(claim).zip(class(claim))).collect(),
             sizes: claims.iter().filter_map(|claim| name(claim).zip(size(claim))).collect(),
@@ -54,7 +61,8 @@ impl Classes {
     /// The size that an existing claim keeps if the file states none. An RBD image that has grown cannot shrink, nor
     /// can a claim that was made to fit its data.
     pub(crate) fn kept_size(&self, claim: &str) -> Option<String> {
-        self.sizes.get(claim).filter(|_| self.is_rbd(claim, None) || self.is_copied(claim)).cloned()
+        let is_fitted = self.is_copied(claim) || self.filled.contains(claim);
+        self.sizes.get(claim).filter(|_| self.is_rbd(claim, None) || is_fitted).cloned()
     }
 
     /// Refuses another class for an existing claim. The API would too, without saying how to keep the data.

@@ -46,14 +46,16 @@ pub enum DataError {
     Beside { origins: String, command: String },
     #[error(
         "a copy into the claims {claims} did not finish, or was given up, so they may be \
-         incomplete or stale. Delete them with `{deletion}`, and repeat that command. To use them as they are, \
+         incomplete or stale. Unless a service has written to them, delete them with `{deletion}`, and repeat that \
+         command. To use them as they are, \
          pass --waive {}",
         WAIVER
     )]
     Unfinished { claims: String, deletion: String },
     #[error(
         "the project runs in your Docker again, so the claims {claims} lack what it has written since they were \
-         copied. Delete them with `{deletion}`, and run `{command}`. To use them as they are, pass --waive {}",
+         copied. If you do not need what the cluster has written to them, delete them with `{deletion}`, and \
+         run `{command}`. To use them as they are, pass --waive {}",
         WAIVER
     )]
     Stale { claims: String, deletion: String, command: String },

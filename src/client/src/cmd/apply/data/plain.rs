@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_compose::Origin;
+use serde_json::Value;
 
 use super::engine::{Engine, describe};
 use super::error::DataError;
@@ -39,13 +40,11 @@ pub async fn prepare(subject: Subject<'_>, guard: Guard<'_>) -> Result<Transfers
             waivers.push(format!("--waive {}", quoted(key)));
         }
     }
-    if !guard.is_waived {
-        match check(subject, &sources, guard.command).await {
-            Err(error) if guard.dry_run => {
-                subject.cluster.note(format!("Warning: an apply would fail: {}", subject.cluster.explain(&error)));
-            }
-            checked => checked?,
+    match check(subject, &sources, guard).await {
+        Err(error) if guard.dry_run => {
+            subject.cluster.note(format!("Warning: an apply would fail: {}", subject.cluster.explain(&error)));
         }
+        checked => checked?,
     }
     if sources.is_empty() {
         return Ok(Transfers::default());
@@ -55,28 +54,32 @@ pub async fn prepare(subject: Subject<'_>, guard: Guard<'_>) -> Result<Transfers
     planned.map_err(|error| DataError::Seeding { waivers: waivers.join(" "), source: Box::new(error) })
 }
 
-async fn check(subject: Subject<'_>, sources: &BTreeMap<String, Source>, command: &str) -> Result<(), DataError> {
+async fn check(subject: Subject<'_>, sources: &BTreeMap<String, Source>, guard: Guard<'_>) -> Result<(), DataError> {
     let Subject { cluster, namespace, objects, data, .. } = subject;
     let is_used = |claim: &&str| objects.iter().flat_map(claims_of).any(|used| used == *claim);
+    // A move that was killed after its apply has left a release that writes to its claims.
+    let is_served = |claim: &Value| data.is_deployed && claim["status"]["phase"] == "Bound";
     let [unfinished, copied] = [UNFINISHED, FINISHED].map(|wanted| {
-        data.claims.iter().filter(|claim| state(claim) == wanted).map(name).filter(is_used).collect::<Vec<&str>>()
+        let found = data.claims.iter().filter(|claim| state(claim) == wanted && !is_served(claim));
+        found.map(name).filter(is_used).collect::<Vec<&str>>()
     });
-    if !unfinished.is_empty() {
+    if !unfinished.is_empty() && !guard.is_waived {
         let (claims, deletion) = (unfinished.join(", "), deletion(cluster, namespace, &unfinished));
         return Err(DataError::Unfinished { claims, deletion });
     }
-    let is_first = !data.is_deployed && !data.volumes.claims.is_empty();
+    let is_first = !guard.is_waived && !data.is_deployed && !data.volumes.claims.is_empty();
     if !is_first && sources.is_empty() {
         return Ok(());
     }
     let Ok(Ok(engine)) = tokio::time::timeout(DOCKER_TIMEOUT, Engine::read()).await else { return Ok(()) };
     let origins = if is_first { left_behind(subject, &engine) } else { Vec::new() };
-    let runs = engine.of_project(&data.volumes.docker_project).iter().any(|container| container.state.running);
+    let members = engine.of_project(&data.volumes.docker_project);
+    let runs = members.iter().any(|container| container.state.running);
     let is_stale = is_first && runs && !copied.is_empty();
     if is_stale || !origins.is_empty() {
-        let command = command.to_owned();
-        // Elsewhere it is most likely a developer's own.
-        if engine.node(&Nodes::all(&cluster.remote, namespace).await?.listed).is_none() {
+        let command = guard.command.to_owned();
+        // Without containers it may be what a test has left, and elsewhere it is most likely a developer's own.
+        if members.is_empty() || engine.node(&Nodes::all(&cluster.remote, namespace).await?.listed).is_none() {
             cluster.note(format!("Note: your Docker has its own data of this project. `{command}` would move it in."));
         } else if is_stale {
             let (claims, deletion) = (copied.join(", "), deletion(cluster, namespace, &copied));
