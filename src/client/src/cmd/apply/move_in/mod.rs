@@ -51,10 +51,13 @@ pub async fn run(
     let is_only_node = home.is_some() && nodes.listed.len() == 1;
     let versions = images::choose(cluster, project, &members, is_only_node, &command).await?;
     let drafts = project.preview(&cluster.remote, &versions.descriptions).await?;
-    let replaces_proxy = home.is_some()
-        && members.iter().any(|member| member.has_web_port())
-        && drafts.iter().any(|object| object["kind"] == "Ingress");
-    let release = Release { cluster, namespace: &namespace, name: &release_name, replaces_proxy };
+    let replaces_proxy =
+        members.iter().any(|member| member.has_web_port()) && drafts.iter().any(|object| object["kind"] == "Ingress");
+    let borrowed = match nodes.listed.iter().find(|node| replaces_proxy && home == Some(name(node))) {
+        Some(node) => release::awaited_addresses(&cluster.remote, node).await?,
+        None => Vec::new(),
+    };
+    let release = Release { cluster, namespace: &namespace, name: &release_name, borrowed: &borrowed };
     let subject = project.subject(cluster, &drafts);
     check_is_new(subject, release).await?;
     let mounts = find_sources(subject, &engine)?;

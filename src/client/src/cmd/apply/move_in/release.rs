@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use barque_admin::remote::RemoteError;
+use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{ListRevisions, Remove, RevisionId};
 use barque_api::validation::Fields as _;
+use barque_process::errln;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cmd::apply::containers::pod_spec;
 use crate::cmd::apply::error::{ApplyError, MoveError};
+use crate::cmd::apply::nodes::read_if_allowed;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::poll::Poll;
 use crate::cmd::remedy::Remedy;
@@ -24,8 +26,17 @@ pub struct Release<'a> {
     pub namespace: &'a str,
     /// Also the project's.
     pub name: &'a str,
-    /// Its Ingresses replace a proxy of the original, whose ports the ingress add-on therefore takes.
-    pub replaces_proxy: bool,
+    /// The addresses at which the ingress add-on takes over from a proxy of the original.
+    pub borrowed: &'a [String],
+}
+
+/// A node's addresses, if the ingress add-on waits for its ports there.
+pub async fn awaited_addresses(remote: &Remote, node: &Value) -> Result<Vec<String>, RemoteError> {
+    let service = read_if_allowed(remote, INGRESS_STATUS).await?;
+    let own = node["status"].list("addresses").iter().map(|entry| entry.text("address").to_owned());
+    let (own, listed): (Vec<String>, _) = (own.collect(), service["status"]["loadBalancer"].list("ingress"));
+    let waits = service.is_object() && !listed.iter().any(|entry| own.iter().any(|address| entry["ip"] == *address));
+    Ok(if waits { own } else { Vec::new() })
 }
 
 impl Release<'_> {
@@ -42,8 +53,8 @@ impl Release<'_> {
     /// Returns once no Pod of these `objects` is left.
     pub async fn stop(self, objects: &[Value]) -> Result<(), ApplyError> {
         self.remove(false).await?;
-        if self.replaces_proxy {
-            self.return_ports().await?;
+        if let Err(error) = self.return_ports().await {
+            errln!("Warning: cannot take the ports back from the ingress add-on: {}", self.cluster.explain(&error));
         }
         let grace = objects.iter().filter_map(|object| pod_spec(object)["terminationGracePeriodSeconds"].as_u64());
         let mut poll = Poll::new(END_TIMEOUT.saturating_add(Duration::from_secs(grace.max().unwrap_or(0))));
@@ -59,13 +70,16 @@ impl Release<'_> {
         Err(MoveError::StillRuns.into())
     }
 
-    /// The status is the balancer's memory. Without it, the add-on again waits for the stopped original's ports.
+    /// The status is the balancer's memory. Where it has no address, the add-on waits for the original's ports again.
     async fn return_ports(self) -> Result<(), RemoteError> {
-        let mut service = match self.cluster.remote.json(Method::GET, INGRESS_STATUS, None).await {
-            Err(RemoteError::Refused { code: 404, .. }) => return Ok(()),
-            service => service?,
-        };
-        (service["metadata"]["resourceVersion"], service["status"]["loadBalancer"]) = (json!(""), json!({}));
+        if self.borrowed.is_empty() {
+            return Ok(());
+        }
+        let mut service = self.cluster.remote.json(Method::GET, INGRESS_STATUS, None).await?;
+        let listed = service["status"]["loadBalancer"].list("ingress").iter();
+        let kept: Vec<&Value> = listed.filter(|entry| !self.borrowed.iter().any(|own| entry["ip"] == *own)).collect();
+        (service["status"]["loadBalancer"], service["metadata"]["resourceVersion"]) =
+            (json!({"ingress": kept}), json!(""));
         self.cluster.remote.json(Method::PUT, INGRESS_STATUS, Some(&service)).await.map(drop)
     }
 
@@ -76,9 +90,13 @@ impl Release<'_> {
     /// The commands that do what [`Self::stop`] does.
     pub fn way_back(self) -> Vec<String> {
         let wait = "kubectl -n {} wait --for=delete pod -l app.kubernetes.io/part-of={} --timeout=10m";
-        let patch = "kubectl -n kube-system patch service traefik --subresource status --type merge -p {}";
-        let ports =
-            self.replaces_proxy.then(|| Remedy::new(patch, &[r#"{"status":{"loadBalancer":{"ingress":null}}}"#]));
+        let ports = (!self.borrowed.is_empty()).then(|| {
+            let patch = r#"{"status":{"loadBalancer":{"ingress":null}}}"#;
+            Remedy::new(
+                "kubectl -n kube-system patch service traefik --subresource status --type merge -p {}",
+                &[patch],
+            )
+        });
         let others = ports.into_iter().chain([Remedy::new(wait, &[self.namespace, self.name])]);
         std::iter::once(self.removal()).chain(others.map(|remedy| self.cluster.command(&remedy))).collect()
     }
