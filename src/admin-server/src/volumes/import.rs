@@ -192,6 +192,9 @@ impl VolumePaths {
             return Err(StatusError::bad_request(format!("a chunk may have at most {CHUNK_BYTES} bytes")));
         }
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
+        if request.offset == 0 {
+            self.operations.admit(&snapshot, Kind::VolumeMove)?;
+        }
         let (node, chunk) = chunk_for(&snapshot, request)?;
         drop(snapshot);
         let mut agent = AgentImportsClient::new(self.connections.get(&self.nodes, &node).await?);
@@ -214,6 +217,9 @@ fn chunk_for(snapshot: &Snapshot, request: WriteVolumeImport) -> Result<(String,
         return Err(changed());
     }
     let node = snapshot.find("nodes", "", &import.node);
+    if let Some(node) = node.filter(|_| request.offset == 0) {
+        directory_of(node.object())?;
+    }
     let directory = node.and_then(|node| node.object().annotation(node_volumes::DIRECTORY));
     let no_node = || StatusError::bad_request(format!("there is no node {:?} that offers volumes", import.node));
     let path = format!("{}/{name}", directory.ok_or_else(no_node)?.trim_end_matches('/'));

@@ -78,6 +78,16 @@ fn is_refused(service: &Value, port: &Value) -> bool {
     listed.any(|it| it["port"] == port["port"] && it["protocol"] == port["protocol"] && !it["error"].is_null())
 }
 
+/// Until an Ingress has an address, its host name leads to whatever else is on port 80. Other controllers than the
+/// add-on may serve it without writing one.
+fn awaits_addon(object: &Value) -> bool {
+    let annotated = object["metadata"]["annotations"]["kubernetes.io/ingress.class"].as_str();
+    let class = object["spec"]["ingressClassName"].as_str().or(annotated);
+    object["kind"] == "Ingress"
+        && class.is_none_or(|class| class == "traefik")
+        && list(object, "/status/loadBalancer/ingress").is_empty()
+}
+
 /// Outside, only addresses that answer. Node ports need nodes that have Services.
 fn addresses(object: &Value, has_services: bool) -> Value {
     let name = text(object, "/metadata/name");
@@ -86,8 +96,7 @@ fn addresses(object: &Value, has_services: bool) -> Value {
     let bracketed = |host: &str| if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let (mut inside, mut outside) = (Vec::new(), Vec::new());
     for rule in list(object, "/spec/rules") {
-        // Until an Ingress has an address, its host name leads to whatever else is on port 80.
-        let Some(address) = balancers.first().copied() else { break };
+        let Some(address) = balancers.first().copied().or((!awaits_addon(object)).then_some("ANY-NODE")) else { break };
         let host = rule["host"].as_str().map_or_else(|| bracketed(address), str::to_owned);
         let has_tls = list(object, "/spec/tls").iter().any(|tls| list(tls, "/hosts").contains(&rule["host"]));
         let scheme = if has_tls { "https" } else { "http" };
@@ -118,7 +127,7 @@ fn is_unserved(object: &Value, has_services: bool) -> bool {
     match text(object, "/spec/type") {
         "LoadBalancer" => lacks_address || list(object, "/spec/ports").iter().any(|port| is_refused(object, port)),
         "NodePort" => !has_services,
-        _ => object["kind"] == "Ingress" && lacks_address,
+        _ => awaits_addon(object),
     }
 }
 
@@ -220,6 +229,9 @@ mod tests {
         let rule = json!({"host": "shop.test", "http": {"paths": [{"path": "/"}]}});
         let mut ingress = json!({"kind": "Ingress", "spec": {"rules": [rule]}});
         assert_eq!(addresses(&ingress, true)["outside"], "-");
+        ingress["spec"]["ingressClassName"] = json!("nginx");
+        assert_eq!(addresses(&ingress, true)["outside"], "http://shop.test/");
+        ingress["spec"]["ingressClassName"] = json!("traefik");
         ingress["status"] = service["status"].clone();
         assert_eq!(addresses(&ingress, true)["outside"], "http://shop.test/");
     }

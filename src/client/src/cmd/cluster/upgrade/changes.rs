@@ -530,6 +530,31 @@ pub const CHANGES: &[Change] = &[
         remedy: Sentence::text("to end the wait after a repair, restart the workload"),
     },
     Change {
+        code: "EarlierComposeData",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "A Compose project's first apply no longer starts empty on a node whose Docker has its containers and \
+             data. The new claim of a writable ./directory gets its files, where the apply used to fail.",
+        ),
+        remedy: Sentence::new(
+            "`{}` takes the data along, and `{}` starts without it",
+            &["barque apply --move-in", "barque apply --waive move-in"],
+        ),
+    },
+    Change {
+        code: "InstallChecks",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "The installer refuses a node whose firewalld has no rule for Pods, and --wireguard on a cluster that \
+             does not encrypt. With another --zone it no longer fails, but restarts the machine's master and agent.",
+        ),
+        remedy: Sentence::text("--skip-checks overrides both refusals"),
+    },
+    Change {
         code: "PortsOfOtherPrograms",
         from: UP_TO_0_5,
         when: |_| true,
