@@ -34,6 +34,8 @@ const SCAN_PERIOD: Duration = Duration::from_secs(2);
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Keeps the last report over a reboot, after which the agent may start before the other programs.
 const FILE: &str = "listeners";
+/// Keeps [`Listeners::shadowed`], as JSON.
+const SHADOWED_FILE: &str = "shadowed-ports";
 const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 /// What the agent knows of them.
@@ -87,11 +89,18 @@ impl Reader {
     }
 }
 
-fn save(file: &Path, report: &Report) -> io::Result<()> {
-    let (path, text) = (file.to_owned(), report.condition().message.unwrap_or_default());
-    blocking::write_within(file, blocking::WRITE_TIMEOUT, move || {
-        files::write(&path, text.as_bytes()).map_err(io::Error::other)
-    })
+/// Writes `text` unless the file is known to have it as `saved`.
+fn save(file: &Path, saved: &mut String, text: String) {
+    if *saved == text {
+        return;
+    }
+    let (path, content) = (file.to_owned(), text.clone());
+    let write = move || files::write(&path, content.as_bytes()).map_err(io::Error::other);
+    match blocking::write_within(file, blocking::WRITE_TIMEOUT, write) {
+        Ok(()) => *saved = text,
+        // The directory comes with the node's first assignment.
+        Err(error) => tracing::debug!(%error, "cannot save the listeners; will retry"),
+    }
 }
 
 async fn containers(docker: &Docker) -> Result<Vec<Container>, Error> {
@@ -143,10 +152,13 @@ impl Network {
     }
 
     async fn watch_listeners(&self, member: &Member, containers_changed: &Notify) {
-        let file = network_directory(&self.options.data_dir).join(FILE);
-        // A new node has none. If it cannot be read, only the grace for programs that start late is lost.
-        let mut saved = Report::from_message(&std::fs::read_to_string(&file).unwrap_or_default());
-        let (mut reader, mut known, mut reported) = (Reader::default(), saved.clone(), None);
+        let [file, shadowed_file] =
+            [FILE, SHADOWED_FILE].map(|name| network_directory(&self.options.data_dir).join(name));
+        // A new node has neither. If one cannot be read, only the memory of who was first is lost.
+        let [mut saved, mut saved_shadowed] =
+            [&file, &shadowed_file].map(|file| std::fs::read_to_string(file).unwrap_or_default());
+        *self.listeners.shadowed.lock() = serde_json::from_str(&saved_shadowed).unwrap_or_default();
+        let (mut reader, mut known, mut reported) = (Reader::default(), Report::from_message(&saved), None);
         loop {
             let read = reader.read(&self.engine.docker).await;
             let (report, found) = match read {
@@ -164,13 +176,9 @@ impl Network {
                 reported = Some(report);
             }
             self.listeners.found.send_if_modified(|held| std::mem::replace(held, found) != *held);
-            if saved != known {
-                match save(&file, &known) {
-                    Ok(()) => saved.clone_from(&known),
-                    // The directory comes with the node's first assignment.
-                    Err(error) => tracing::debug!(%error, "cannot save the listeners; will retry"),
-                }
-            }
+            save(&file, &mut saved, known.condition().message.unwrap_or_default());
+            let shadowed = serde_json::json!(*self.listeners.shadowed.lock()).to_string();
+            save(&shadowed_file, &mut saved_shadowed, shadowed);
             tokio::select! {
                 () = containers_changed.notified() => reader.listed_with = None,
                 () = tick::sleep(SCAN_PERIOD) => {}
