@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use barque_api::validation::Fields as _;
 use barque_compose::Recipe;
+use barque_scheduler::storage::SELECTED_NODE;
 use serde_json::Value;
 
 use super::containers::{first, pod_spec};
@@ -17,7 +18,6 @@ use crate::cmd::image::platform::{architecture, of_nodes_for};
 
 /// Docker's variable for the platform of a build that names none.
 pub const DEFAULT_PLATFORM: &str = "DOCKER_DEFAULT_PLATFORM";
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Why no image would run wherever a service's Pods may be.
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,7 @@ use barque_api::validation::Fields as _;
 use barque_api::{Object, node_volumes};
 use barque_compose::{COPIED, Origin};
 use barque_model::quantity::Quantity;
+use barque_scheduler::storage::SELECTED_NODE;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -20,7 +21,6 @@ use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
 use crate::cmd::volume::import::{self, Placement, Size, Source, Wanted};
 
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Makes later conversions repeat an anchor's node.
 const ADOPTED: &str = "barque.dev/adopted";
 /// A claim without `x-size` gets so many times the size of its data, in whole GiB.

@@ -9,13 +9,13 @@ use barque_admin::volumes::{ImportPlan, PlannedClaim};
 use barque_api::Object;
 use barque_api::volume_import::Import;
 use barque_operations::volume::api::{self, claim_path, full_name};
+use barque_scheduler::storage::SELECTED_NODE;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::error::ImportError;
 use super::{Placement, Wanted};
 
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// For the leader to bind a claim, or to let go of it.
 const LEADER_TIMEOUT: Duration = Duration::from_mins(1);
 
