@@ -222,6 +222,8 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
         if request.is_of_team {
             request.projects.clear();
         } else if request.name == INGRESS_ADDON {
+            // It replaces no program just by being new, as it is when a project moves in right after the installation.
+            request.created = i64::MIN;
             let ingresses = picture.list("ingresses.networking.k8s.io", None);
             let ingresses =
                 ingresses.filter(|it| barque_teams::review::team(picture, &it.key().object.namespace).is_none());

@@ -42,6 +42,11 @@ impl fmt::Display for Binding {
     }
 }
 
+/// How a node's condition `PortsSkipped` begins the entry of a Service's loopback port. It is a released format.
+pub fn skipped_entry(binding: Binding, namespace: &str, service: &str) -> String {
+    format!("{binding} for Service {namespace}/{service}: ")
+}
+
 /// The entries of [`LOOPBACK_PORTS`]. Whatever is no port at a [`LOOPBACK`] address opens nothing.
 pub fn loopback_ports(annotation: &str) -> impl Iterator<Item = Binding> {
     annotation.split(',').filter_map(|entry| {

@@ -164,10 +164,14 @@ impl Network {
             let (report, found) = match read {
                 Ok(mut all) => {
                     let containers = reader.containers.as_deref().unwrap_or_default();
-                    known = Report::new(&all).after(&known, containers, self.engine.world.now().as_second());
+                    known = Report::new(&all).with_localhost(&all).after(
+                        &known,
+                        containers,
+                        self.engine.world.now().as_second(),
+                    );
                     all.extend(known.listeners().iter().filter(|it| it.gone_since.is_some()).cloned());
                     self.remember_shadowed(&all);
-                    (known.clone(), Some(Arc::<[Listener]>::from(all)))
+                    (known.clone().without_localhost(), Some(Arc::<[Listener]>::from(all)))
                 }
                 Err(error) => (Report::Unknown(error.to_string()), None),
             };

@@ -12,13 +12,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use barque_model::published::Binding;
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::time::Instant;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::quota::Quota;
@@ -28,15 +26,11 @@ const MAX_LISTENERS: usize = 8_192;
 const MAX_CONNECTIONS: usize = 4_096;
 const MAX_CONNECTIONS_PER_REMOTE_CLIENT: usize = 256;
 const BACKLOG: i32 = 1_024;
-/// How long another program's port must be free before it is taken: that program may only be restarting.
-const RESTART_GRACE: Duration = Duration::from_mins(1);
 
 /// Listens on ports, and forwards each to one address. Dropping it closes the ports.
 #[derive(Default)]
 pub struct Proxy {
     listeners: BTreeMap<Binding, (SocketAddr, AbortOnDropHandle<()>)>,
-    /// When another program last had a port that is wanted.
-    contested: BTreeMap<Binding, Instant>,
     /// By whether they are for UDP, and for loopback.
     quotas: BTreeMap<(bool, bool), Arc<Quota>>,
     connections: TaskTracker,
@@ -47,8 +41,6 @@ pub struct Proxy {
 enum Unbound {
     #[error("another program has it")]
     InUse,
-    #[error("another program had it within the last minute")]
-    RecentlyInUse,
     #[error("the proxy already has {} ports", MAX_LISTENERS)]
     TooMany,
     #[error(transparent)]
@@ -60,7 +52,6 @@ impl Proxy {
     /// The next call tries them again. TCP connections outlast their port.
     pub async fn set(&mut self, forwards: &[(Binding, SocketAddr)]) -> Vec<(Binding, String)> {
         let wanted: BTreeMap<Binding, SocketAddr> = forwards.iter().copied().collect();
-        self.contested.retain(|binding, _| wanted.contains_key(binding));
         for (binding, (target, task)) in std::mem::take(&mut self.listeners) {
             if wanted.get(&binding) == Some(&target) && !task.is_finished() {
                 self.listeners.insert(binding, (target, task));
@@ -98,16 +89,10 @@ impl Proxy {
             return Err(Unbound::TooMany);
         }
         let socket = match bind(binding) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                self.contested.insert(binding, Instant::now());
-                return Err(Unbound::InUse);
-            }
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(Unbound::InUse),
             Err(error) if binding.address.is_ipv6() && lacks_family(&error) => return Ok(()),
             bound => bound?,
         };
-        if self.contested.get(&binding).is_some_and(|at| at.elapsed() < RESTART_GRACE) {
-            return Err(Unbound::RecentlyInUse);
-        }
         let is_loopback = binding.address.ip().is_loopback();
         let per_client = if is_loopback { MAX_CONNECTIONS } else { MAX_CONNECTIONS_PER_REMOTE_CLIENT };
         let quota = self.quotas.entry((binding.is_udp, is_loopback));

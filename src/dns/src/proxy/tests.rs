@@ -61,14 +61,11 @@ async fn a_datagram_of_either_family_gets_its_reply() {
 }
 
 #[tokio::test]
-async fn a_program_that_restarts_keeps_its_port() {
+async fn a_port_in_use_is_tried_again() {
     let ((owner, binding), mut proxy) = (held(LOOPBACK[0], "UDP").unwrap(), Proxy::default());
     let (_server, target) = held(LOOPBACK[0], "UDP").unwrap();
     let forwards = [(binding, target.address)];
     assert_eq!(proxy.set(&forwards).await, [(binding, Unbound::InUse.to_string())]);
     drop(owner);
-    assert_eq!(proxy.set(&forwards).await, [(binding, Unbound::RecentlyInUse.to_string())]);
-    drop(bind(binding).expect("the program gets its port back"));
-    proxy.contested.clear();
     assert!(proxy.set(&forwards).await.is_empty());
 }

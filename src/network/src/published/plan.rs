@@ -1,11 +1,12 @@
 //! Decides how a node serves each published port at its other addresses. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use barque_model::k8s_openapi::api::core::v1::{Pod, ServicePort, ServiceSpec};
 use barque_model::k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use barque_model::published::{Binding, LOOPBACK, LOOPBACK_PORTS, loopback_ports};
+use barque_model::published::{Binding, LOOPBACK, LOOPBACK_PORTS, loopback_ports, skipped_entry};
 
 use crate::Inputs;
 use crate::balancer::{granted_ports, withdrawn_addresses};
@@ -59,7 +60,11 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
         let bound: Vec<Binding> = loopback_ports(offer.annotation(LOOPBACK_PORTS).unwrap_or_default()).collect();
         for (port, _) in ports(spec) {
             for binding in LOOPBACK.into_iter().filter_map(|ip| binding(ip, port)).filter(|it| bound.contains(it)) {
-                plan.forward(offer, binding);
+                let mut programs = rivals(facts, offer, port).filter(|it| it.answers_at(binding.address.ip()));
+                match programs.next() {
+                    Some(listener) => plan.skip(offer, binding, &listener.owner),
+                    None => drop(plan.forward(offer, binding)),
+                }
             }
         }
     }
@@ -71,6 +76,12 @@ pub fn plan(facts: &Facts<'_>) -> Plan {
     }
     plan.spare_other_services(facts.services);
     plan
+}
+
+/// The programs that have a port, or had it a moment ago and may be restarting.
+fn rivals<'a>(facts: &Facts<'a>, offer: &Offer, port: Port) -> impl Iterator<Item = &'a Listener> + use<'a> {
+    let created = offer.service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
+    facts.listeners.into_iter().flatten().filter(move |it| it.has(port) && it.excludes(created))
 }
 
 fn name_of(offer: &Offer) -> String {
@@ -132,30 +143,26 @@ impl Plan {
     fn forward(&mut self, offer: &Offer, binding: Binding) -> Option<SocketAddr> {
         let target = SocketAddr::new(offer.cluster_ip()?.parse().ok()?, binding.address.port());
         let name = name_of(offer);
-        let owner = self.owners.entry(binding).or_insert_with(|| name.clone());
-        if *owner != name {
-            self.gaps.insert(format!("{binding} for Service {name}: Service {owner} has it"));
+        let owner = self.owners.entry(binding).or_insert_with(|| name.clone()).clone();
+        if owner != name {
+            self.skip(offer, binding, format_args!("Service {owner}"));
             return None;
         }
         self.forwards.insert(binding, target);
         Some(target)
     }
 
-    /// Who else has a port at either address of `localhost`.
-    fn loopback_owner(&self, facts: &Facts<'_>, offer: &Offer, port: Port) -> Option<String> {
-        let mut services = LOOPBACK.into_iter().filter_map(|ip| self.owners.get(&binding(ip, port)?));
-        let mut programs = facts.listeners.into_iter().flatten();
-        let program = programs.find(|it| it.has(port) && LOOPBACK.contains(&it.address));
-        let service = services.find(|owner| **owner != name_of(offer)).map(|owner| format!("Service {owner}"));
-        service.or_else(|| program.map(|listener| listener.owner.to_string()))
+    fn skip(&mut self, offer: &Offer, binding: Binding, owner: impl Display) {
+        self.gaps.insert(format!("{}{owner} has it", skipped_entry(binding, offer.namespace(), offer.name())));
     }
 
     fn add_balanced(&mut self, facts: &Facts<'_>, offer: &Offer, spec: &ServiceSpec, port: Port, entry: &ServicePort) {
         let (protocol, number) = port;
-        let created = offer.service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
-        // These matter only to the rules. The proxy learns from `bind` what is taken.
-        let is_rival = |it: &&Listener| it.has(port) && it.excludes(created) && !it.address.is_loopback();
-        let foreign: Vec<&Listener> = facts.listeners.into_iter().flatten().filter(is_rival).collect();
+        // A stopped Compose project stays in the report, but the leader has decided that this Service replaces it.
+        let is_replaced = |it: &Listener| it.gone_since.is_some() && it.owner.project().is_some();
+        let (local, mut foreign): (Vec<&Listener>, Vec<&Listener>) =
+            rivals(facts, offer, port).partition(|it| it.address.is_loopback());
+        foreign.retain(|it| !is_replaced(it));
         if facts.listeners.is_none() {
             self.gaps.insert("ports at other addresses: the machine's listeners are unknown".to_owned());
         }
@@ -181,9 +188,15 @@ impl Plan {
             return;
         }
         // `localhost` has two addresses. Serving the free one would take the clients of the other's owner.
-        if let Some(owner) = self.loopback_owner(facts, offer, port) {
-            self.gaps.insert(format!("localhost:{number}/{protocol} for Service {}: {owner} has it", name_of(offer)));
+        if LOOPBACK.into_iter().any(has_wildcard) {
             return;
+        }
+        for binding in LOOPBACK.into_iter().filter_map(|ip| binding(ip, port)) {
+            let service = self.owners.get(&binding).filter(|owner| **owner != name_of(offer));
+            let program = local.iter().find(|it| it.address == binding.address.ip()).map(|it| it.owner.to_string());
+            if let Some(owner) = service.map(|owner| format!("Service {owner}")).or(program) {
+                return self.skip(offer, binding, owner);
+            }
         }
         // The proxy's connections come from the node, so whatever filters by the client's address would pass them.
         // At loopback that changes nothing: those clients can use the cluster IP.

@@ -104,6 +104,12 @@ fn another_program_keeps_what_it_has_bound() {
     assert_eq!(gaps, ["198.51.100.1:80/tcp: another program has it"]);
     assert_eq!(["0.0.0.0", "::", "127.0.0.1"].map(|address| beside(address).0.is_empty()), [true, true, false]);
     assert!(beside("127.0.0.1").1.is_empty(), "clients of localhost try ::1 first");
+
+    let stopped =
+        |entry: &str| check(&[own()], Value::Null, Report::from_message(&format!("{entry} @4000000000")).listeners());
+    assert!(stopped("tcp 127.0.0.1 80 process nginx").1.is_empty(), "it may be restarting");
+    let (rules, proxied, gaps) = stopped("tcp 0.0.0.0 80 container proxy-1 blog");
+    assert!(!rules.is_empty() && proxied == EVERYWHERE && gaps.is_empty(), "the leader has replaced it: {gaps:?}");
 }
 
 #[test]
@@ -126,7 +132,7 @@ fn a_loopback_port_has_no_rule_and_stays_with_the_older_service() {
     later["spec"]["ports"][0]["port"] = json!(80);
     let (_, proxied, gaps) = check(&[own(), later], Value::Null, &[]);
     assert_eq!(proxied, ["127.0.0.1:80"]);
-    assert_eq!(gaps, ["localhost:80/tcp for Service ns/web: Service a/db has it"]);
+    assert_eq!(gaps, ["127.0.0.1:80 for Service ns/web: Service a/db has it"]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::net::Ipv6Addr;
 
 use barque_model::k8s_openapi::api::core::v1::{Node, NodeCondition};
+use barque_model::published::LOOPBACK;
 
 use super::{Container, Listener, Owner};
 use crate::records::Protocol;
@@ -49,6 +50,22 @@ impl Report {
             }));
         }
         Self::Known(kept)
+    }
+
+    /// Adds those of `listeners` that are at `localhost`. Only the node's own proxy needs to remember them.
+    pub fn with_localhost(mut self, listeners: &[Listener]) -> Self {
+        if let Self::Known(all) = &mut self {
+            all.extend(listeners.iter().filter(|it| LOOPBACK.contains(&it.address)).take(MAX_LISTENERS).cloned());
+        }
+        self
+    }
+
+    /// What the leader needs of it.
+    pub fn without_localhost(mut self) -> Self {
+        if let Self::Known(all) = &mut self {
+            all.retain(|it| !it.address.is_loopback());
+        }
+        self
     }
 
     /// Adds the listeners of an earlier report that went a moment ago. Otherwise a restart of the program, or of
