@@ -1,13 +1,34 @@
 //! Whether a Compose project's ports at `127.0.0.1` and `::1` can be published. If not, they stay a warning.
+//! After the apply, warns of those that a node leaves to another program.
+
+use std::time::Duration;
 
 use barque_admin::call::Options;
 use barque_admin::remote::Remote;
 use barque_teams::rights::{GROUP, Right, VERB};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::error::ApplyError;
 use crate::cmd::image::ship::defaults;
+use crate::cmd::release::cluster::Cluster;
+use crate::cmd::release::loopback::{Skipped, bindings};
+use crate::cmd::release::poll::Poll;
+
+/// For the nodes to get a Service, and to report on it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Silent if the nodes cannot be read: the apply has succeeded, and `barque ps` and the status tell too.
+pub async fn warn_of_skipped(cluster: &Cluster, objects: &[Value]) {
+    let mut poll = Poll::new(REPORT_TIMEOUT);
+    while objects.iter().any(|object| bindings(object).next().is_some()) && poll.again().await {
+        let Ok(skipped) = Skipped::read(&cluster.remote).await else { return };
+        let notes: Vec<String> = objects.iter().flat_map(|object| skipped.notes(object)).collect();
+        if !notes.is_empty() {
+            return notes.iter().for_each(|note| cluster.note(format!("Warning: {note}.")));
+        }
+    }
+}
 
 /// They need the cluster's option `ports.allAddresses`, and the user's right to external IPs.
 pub async fn can_publish(remote: &Remote, namespace: &str) -> Result<bool, ApplyError> {

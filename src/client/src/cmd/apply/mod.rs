@@ -158,6 +158,9 @@ async fn apply(
     if is_own && manifests.project.is_none() && !request.watch.wait {
         images::warn_of_missing(cluster, manifests.namespace.as_deref(), &manifests.objects).await;
     }
+    if is_own {
+        loopback::warn_of_skipped(cluster, &manifests.objects).await;
+    }
     first.finish(&plan, &id, is_own).await
 }
 

@@ -6,13 +6,13 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::machine::all_lack_services;
 use barque_api::manifest::PINNED;
 use barque_api::names::image_tag;
-use barque_api::published::{LOOPBACK_PORTS, loopback_ports};
 use barque_process::{errln, out};
 use clap::Args;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::error::ReleaseError;
+use super::loopback::{Skipped, bindings};
 use super::objects::{Release, Scope, list, selects, text, title};
 use crate::cmd::output::{Output, table};
 use crate::cmd::remedy::Remedy;
@@ -89,7 +89,7 @@ fn awaits_addon(object: &Value) -> bool {
 }
 
 /// Outside, only addresses that answer. Node ports need nodes that have Services.
-fn addresses(object: &Value, has_services: bool) -> Value {
+fn addresses(object: &Value, has_services: bool, skipped: &Skipped) -> Value {
     let name = text(object, "/metadata/name");
     let balancers = list(object, "/status/loadBalancer/ingress").iter();
     let balancers: Vec<&str> = balancers.filter_map(|it| it["ip"].as_str().or(it["hostname"].as_str())).collect();
@@ -115,8 +115,8 @@ fn addresses(object: &Value, has_services: bool) -> Value {
             outside.extend(port["nodePort"].as_u64().map(|port| format!("ANY-NODE:{port}{protocol}")));
         }
     }
-    let bound = object["metadata"]["annotations"][LOOPBACK_PORTS].as_str().unwrap_or_default();
-    outside.extend(loopback_ports(bound).map(|binding| binding.to_string()));
+    let served = bindings(object).filter(|binding| skipped.note(object, *binding).is_none());
+    outside.extend(served.map(|binding| binding.to_string()));
     inside.extend((object["kind"] == "Service" && inside.is_empty()).then(|| name.to_owned()));
     json!({"name": title(object), "inside": joined(inside), "outside": joined(outside)})
 }
@@ -193,7 +193,12 @@ pub async fn run(args: PsArgs) -> Result<(), ReleaseError> {
     for route in routes.iter().filter(|route| is_unserved(route, is_served)) {
         errln!("Note: {}.", advice(route, is_served));
     }
-    let routes: Vec<Value> = routes.into_iter().map(|route| addresses(route, is_served)).collect();
+    let is_bound = routes.iter().any(|route| bindings(route).next().is_some());
+    let skipped = if is_bound { Skipped::read(&release.remote).await? } else { Skipped::default() };
+    for note in routes.iter().flat_map(|route| skipped.notes(route)) {
+        errln!("Note: {note}.");
+    }
+    let routes: Vec<Value> = routes.into_iter().map(|route| addresses(route, is_served, &skipped)).collect();
     let RevisionId { namespace, name, revision } = &release.head.id;
     if release.head.phase == Phase::Failed {
         errln!("Warning: revision {revision} has failed: {}", release.head.message.replace(char::is_control, " "));
@@ -219,21 +224,21 @@ mod tests {
     fn an_address_that_does_not_answer_is_not_shown() {
         let ports = json!([{"port": 80, "protocol": "TCP", "nodePort": 30_080}, {"port": 81, "protocol": "TCP"}]);
         let mut service = json!({"kind": "Service", "spec": {"type": "LoadBalancer", "ports": ports}});
-        assert_eq!(addresses(&service, true)["outside"], "ANY-NODE:30080");
-        assert_eq!(addresses(&service, false)["outside"], "-");
+        assert_eq!(addresses(&service, true, &Skipped::default())["outside"], "ANY-NODE:30080");
+        assert_eq!(addresses(&service, false, &Skipped::default())["outside"], "-");
         let ports = json!([{"port": 80, "protocol": "TCP"}, {"port": 81, "protocol": "TCP", "error": "in use"}]);
         service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.1", "ports": ports}]}});
-        assert_eq!(addresses(&service, true)["outside"], "10.0.0.1:80");
+        assert_eq!(addresses(&service, true, &Skipped::default())["outside"], "10.0.0.1:80");
         assert!(is_unserved(&service, true));
 
         let rule = json!({"host": "shop.test", "http": {"paths": [{"path": "/"}]}});
         let mut ingress = json!({"kind": "Ingress", "spec": {"rules": [rule]}});
-        assert_eq!(addresses(&ingress, true)["outside"], "-");
+        assert_eq!(addresses(&ingress, true, &Skipped::default())["outside"], "-");
         ingress["spec"]["ingressClassName"] = json!("nginx");
-        assert_eq!(addresses(&ingress, true)["outside"], "http://shop.test/");
+        assert_eq!(addresses(&ingress, true, &Skipped::default())["outside"], "http://shop.test/");
         ingress["spec"]["ingressClassName"] = json!("traefik");
         ingress["status"] = service["status"].clone();
-        assert_eq!(addresses(&ingress, true)["outside"], "http://shop.test/");
+        assert_eq!(addresses(&ingress, true, &Skipped::default())["outside"], "http://shop.test/");
     }
 
     #[test]
