@@ -17,7 +17,7 @@ use crate::masters::Masters;
 use crate::transport::Transport;
 
 /// Written on every master but a witness; only root can read it.
-const MASTER_KUBECONFIG: &str = "/etc/barque/kubeconfig";
+pub(crate) const MASTER_KUBECONFIG: &str = "/etc/barque/kubeconfig";
 const DENIED: &str = "permission denied. Run the command with sudo, or get a kubeconfig of your own; \
                       see docs/operate/access.md";
 

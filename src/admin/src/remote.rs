@@ -49,6 +49,14 @@ pub struct RemoteArgs {
 }
 
 impl RemoteArgs {
+    /// The same, for kubectl, which does not fall back on a master's kubeconfig by itself.
+    pub fn for_kubectl(&self) -> Self {
+        let found = crate::context::find(self.kubeconfig.as_deref(), std::env::var_os("KUBECONFIG"));
+        let is_fallback =
+            std::env::var_os("KUBECONFIG").is_none() && found == [PathBuf::from(crate::context::MASTER_KUBECONFIG)];
+        Self { kubeconfig: self.kubeconfig.clone().or_else(|| found.into_iter().find(|_| is_fallback)), ..self.clone() }
+    }
+
     /// Whether the kubeconfig can be read, and has no context of this name.
     pub fn lacks_context(&self, name: &str) -> bool {
         let paths = context::find(self.kubeconfig.as_deref(), std::env::var_os("KUBECONFIG"));

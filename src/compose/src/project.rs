@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::existing::{ADOPTED, SELECTED_NODE};
 use crate::load::PROJECT_NAME;
 use crate::node::{Node, weight};
 use crate::{Build, COPIED, Choices, Error, Files, Images, Input, Options, Variables, Volumes};
@@ -155,6 +156,11 @@ impl<'a> Project<'a> {
         object["metadata"]["labels"] = json!({PROJECT_LABEL: self.name});
         if kind == "PersistentVolumeClaim" && self.choices.classes.is_copied(&name) {
             object["metadata"]["annotations"][COPIED] = json!("true");
+        }
+        // A copy has kept it near a filled claim. Repeating that leaves the claim unchanged.
+        if let Some(Some(node)) = self.options.existing.claims.get(&name).filter(|_| kind == "PersistentVolumeClaim") {
+            let annotations = &mut object["metadata"]["annotations"];
+            (annotations[SELECTED_NODE], annotations[ADOPTED]) = (json!(node), json!("true"));
         }
         prune(&mut object);
         match self.origins.insert((kind.clone(), name.clone()), compose_name.to_owned()) {

@@ -74,7 +74,8 @@ impl Cluster {
 
     /// A command for this cluster that can be pasted into a shell.
     pub fn command(&self, remedy: &Remedy) -> String {
-        for_cluster(&self.args, || remedy.to_string())
+        let args = if remedy.plain().starts_with("kubectl ") { self.args.for_kubectl() } else { self.args.clone() };
+        for_cluster(&args, || remedy.to_string())
     }
 }
 

@@ -21,7 +21,7 @@ use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
 use crate::cmd::volume::import::{self, Placement, Size, Source, Wanted};
 
-/// Makes later conversions repeat an anchor's node.
+/// Makes later conversions repeat a claim's node.
 const ADOPTED: &str = "barque.dev/adopted";
 /// A claim without `x-size` gets so many times the size of its data, in whole GiB.
 const HEADROOM: u64 = 2;
@@ -202,12 +202,9 @@ impl Transfers {
                 claim["metadata"]["annotations"][COPIED] = json!(state);
             } else if let Some(node) = self.nodes.get(&own) {
                 let annotations = &mut claim["metadata"]["annotations"];
-                annotations[SELECTED_NODE] = json!(node);
-                if self.anchors.contains(&own) {
-                    annotations[ADOPTED] = json!("true");
-                    if moves_in {
-                        annotations[COPIED] = json!(FINISHED);
-                    }
+                (annotations[SELECTED_NODE], annotations[ADOPTED]) = (json!(node), json!("true"));
+                if moves_in && self.anchors.contains(&own) {
+                    annotations[COPIED] = json!(FINISHED);
                 }
             }
         }

@@ -11,6 +11,7 @@ mod release;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use barque_api::validation::Fields as _;
 use barque_compose::Origin;
 use barque_process::{err, errln, out};
 use serde_json::Value;
@@ -57,6 +58,9 @@ pub async fn run(
         Some(node) => release::awaited_addresses(&cluster.remote, node).await?,
         None => Vec::new(),
     };
+    if let Some(service) = drafts.iter().find(|object| !borrowed.is_empty() && publishes_web_port(object)) {
+        return Err(MoveError::OwnProxy { service: name(service).trim_end_matches("-published").to_owned() }.into());
+    }
     let release = Release { cluster, namespace: &namespace, name: &release_name, borrowed: &borrowed };
     let subject = project.subject(cluster, &drafts);
     check_is_new(subject, release).await?;
@@ -79,6 +83,7 @@ pub async fn run(
         transfers: &transfers,
         images: &versions.lines,
         home,
+        replaces_proxy: !borrowed.is_empty(),
     };
     let (host, server) = (&engine.info.name, cluster.remote.server());
     out!("Move {docker_project} from Docker on {host} into the namespace {namespace} of {server}.\n{}", plan.text());
@@ -114,6 +119,11 @@ pub async fn run(
     let first = First { cluster, manifests: &manifests, request };
     let switch = Switch { first, release, original, transfers, mounts, shares_paths, again };
     switch.run().await
+}
+
+fn publishes_web_port(object: &Value) -> bool {
+    let mut ports = object["spec"].list("ports").iter();
+    object["spec"]["type"] == "LoadBalancer" && ports.any(|port| matches!(port.int("port"), Some(80 | 443)))
 }
 
 /// Going back removes the release, and a claim that exists may have the only copy of some writes.
@@ -188,13 +198,12 @@ impl Switch<'_> {
             return Ok(());
         };
         errln!("Going back: {}", self.first.cluster.explain(&error));
-        let error = Box::new(error);
         if self.back(&progress).await {
             self.print_way_back("It has gone back, so these commands are not needed any more");
-            return Err(MoveError::Undone(error).into());
+            return Err(MoveError::Undone.into());
         }
         self.print_way_back("To finish going back");
-        Err(MoveError::NotUndone(error).into())
+        Err(MoveError::NotUndone.into())
     }
 
     /// The stop and the apply are never cancelled: they would go on behind the way back.

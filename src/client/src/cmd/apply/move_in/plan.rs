@@ -12,6 +12,7 @@ use crate::cmd::apply::data::engine::{Container, describe};
 use crate::cmd::apply::data::transfers::{Transfers, origin};
 use crate::cmd::apply::data::{Data, name};
 use crate::cmd::output::bytes;
+use crate::cmd::release::loopback::bindings;
 use crate::cmd::volume::import::{Mount, Source};
 
 pub struct Plan<'a> {
@@ -23,6 +24,8 @@ pub struct Plan<'a> {
     pub images: &'a [String],
     /// The node that Docker's machine is.
     pub home: Option<&'a str>,
+    /// The ingress add-on takes ports 80 and 443 from the project.
+    pub replaces_proxy: bool,
 }
 
 impl Plan<'_> {
@@ -105,12 +108,17 @@ impl Plan<'_> {
                 ports.extend(port.int(field).map(|number| (number, protocol)));
             }
         }
-        ports.iter().map(|(number, protocol)| format!("{number}/{protocol}")).collect()
+        let published = ports.iter().map(|(number, protocol)| format!("{number}/{protocol}"));
+        let at_loopback = self.objects.iter().flat_map(bindings).map(|binding| binding.to_string());
+        let of_ingresses = self.replaces_proxy.then(|| "80/tcp and 443/tcp, by the cluster's Traefik".to_owned());
+        published.chain(at_loopback).chain(of_ingresses).collect()
     }
 
     /// The services that will run although they do not now, and the reverse.
     fn remarks(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+        let is_stopped = self.original.running().is_empty();
+        let mut lines =
+            Vec::from_iter(is_stopped.then(|| "the project is stopped, and stays so if the move fails".to_owned()));
         for member in self.members {
             let service = member.service();
             let workload = self.objects.iter().find(|object| containers::first(object)["name"] == service);
