@@ -264,7 +264,21 @@ fn identity(request: &Request, installed: &Installed, roles: doctor::Roles) -> R
     if let Some(problem) = barque_api::names::label_value(&zone).into_iter().next().filter(|_| is_label) {
         return Err(barque_config::ConfigError::Option { option: "--zone", problem }.into());
     }
-    Ok(master::Identity { name, address, also: request.tls_sans.clone(), zone })
+    Ok(master::Identity { name, address, also: certificate_names(&request.tls_sans), zone })
+}
+
+/// Leaves out what no client can ask for, such as a URL. That is no error, because it never was one.
+fn certificate_names(given: &[String]) -> Vec<String> {
+    let is_name = |name: &&String| {
+        name.parse::<std::net::IpAddr>().is_ok() || !name.contains(|c: char| c.is_whitespace() || "/:@".contains(c))
+    };
+    let (names, others): (Vec<&String>, Vec<&String>) = given.iter().partition(is_name);
+    for other in others {
+        errln!(
+            "warning: --tls-san {other:?} is left out; give a host name or an IP address, without https:// or a port"
+        );
+    }
+    names.into_iter().cloned().collect()
 }
 
 async fn set_up_master(

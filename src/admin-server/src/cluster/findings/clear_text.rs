@@ -27,12 +27,14 @@ pub fn finding(snapshot: &Snapshot, config: &ServerConfig) -> Option<Finding> {
     of_addresses(nodes)
 }
 
-/// Tunnels end at the nodes' internal addresses. Nodes that share one are on one machine.
+/// Tunnels end at the nodes' internal addresses, so one public end suffices. Nodes that share one are on one machine.
 fn of_addresses(nodes: impl Iterator<Item = (String, IpAddr)>) -> Option<Finding> {
-    let (names, addresses): (Vec<String>, BTreeSet<IpAddr>) = nodes.filter(|(_, address)| is_public(*address)).unzip();
-    (addresses.len() > 1).then(|| {
-        let problem =
-            format!("Pod traffic between the public addresses of {} is not encrypted", abridged(names.clone()));
+    let nodes: Vec<(String, IpAddr)> = nodes.collect();
+    let machines: BTreeSet<IpAddr> = nodes.iter().map(|(_, address)| *address).collect();
+    let names: Vec<String> =
+        nodes.into_iter().filter(|(_, address)| is_public(*address)).map(|(name, _)| name).collect();
+    (machines.len() > 1 && !names.is_empty()).then(|| {
+        let problem = format!("Pod traffic to the public addresses of {} is not encrypted", abridged(names.clone()));
         Finding::new(Area::Network, problem, REMEDY).coded("PodTrafficPublic", Severity::Info).shared_by(names)
     })
 }
@@ -48,8 +50,10 @@ mod tests {
     }
 
     #[test]
-    fn two_machines_with_public_addresses_are_advisory() {
-        assert!(check(&["203.0.113.1", "203.0.113.1", "10.0.0.3", "100.64.0.4", "fd00::5"]).is_none());
+    fn a_public_address_among_several_machines_is_advisory() {
+        assert!(check(&["203.0.113.1", "203.0.113.1"]).is_none());
+        assert!(check(&["10.0.0.3", "100.64.0.4", "fd00::5"]).is_none());
+        assert!(check(&["203.0.113.1", "10.0.0.2"]).is_some());
         let mut health = Health::default();
         health.findings.extend(check(&["203.0.113.1", "10.0.0.2", "2001:db8::3"]));
         health.mark_advisory(u8::MAX);

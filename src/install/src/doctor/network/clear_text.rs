@@ -11,7 +11,7 @@ const WIREGUARD: &str = "install wireguard-tools on every node, and run \
     `sudo barque cluster config set wireguard.enabled=true` on a master";
 
 /// For a machine that the cluster knows at `own`, and that has the addresses `candidates`.
-/// Without peers there is no such traffic yet, so it is only a note.
+/// Without peers there is no such traffic yet, but the address binds those that join.
 pub(super) fn judge(own: IpAddr, candidates: &[IpAddr], has_peers: bool, is_node: bool) -> Option<Finding> {
     if !is_public(own) {
         return None;
@@ -36,7 +36,7 @@ pub(super) fn judge(own: IpAddr, candidates: &[IpAddr], has_peers: bool, is_node
         let note = format!(
             "{own} is a public address, so without WireGuard, Pod traffic to machines that join later is not encrypted"
         );
-        Finding::ok(CHECK, format!("{note}; {remedy}"))
+        Finding::warn(CHECK, note, remedy)
     })
 }
 
@@ -58,7 +58,7 @@ mod tests {
         }
         for (addresses, has_peers, is_node, level, advice) in [
             ("203.0.113.1 10.0.0.1 100.64.0.1", true, true, Level::Warn, "has 10.0.0.1 and 100.64.0.1"),
-            ("203.0.113.1 10.0.0.1", false, false, Level::Ok, "install --address 10.0.0.1 --role master`"),
+            ("203.0.113.1 10.0.0.1", false, false, Level::Warn, "install --address 10.0.0.1 --role master`"),
             ("203.0.113.1 198.51.100.1", true, true, Level::Warn, "no private address"),
         ] {
             let (found, text) = check(addresses, has_peers, is_node).unwrap();
