@@ -1,5 +1,7 @@
 //! The proxy between sockets of the test.
 
+use std::time::Duration;
+
 use barque_model::published::LOOPBACK;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -36,7 +36,7 @@ pub enum ImportError {
     Unsupported { path: String, why: &'static str },
     #[error("the source is not a valid, uncompressed tar archive")]
     Archive(#[source] io::Error),
-    #[error("the archive is incomplete; the command that writes it has failed")]
+    #[error("the archive is incomplete or compressed; check the command that writes it")]
     Truncated,
     #[error("the archive has no entries; the command that writes it may have failed")]
     EmptyArchive,
