@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_anchor_has_its_node_repeated() {
+    fn a_claim_near_the_data_has_its_node_repeated() {
         let nodes = ["pin", "empty"].map(|claim| (claim.to_owned(), "one".to_owned())).into();
         let transfers = Transfers { items: Vec::new(), nodes, anchors: ["pin".to_owned()].into() };
         let mut objects =
@@ -279,7 +279,11 @@ mod tests {
         transfers.edit(&mut objects, FINISHED, false);
         assert_eq!(
             objects.map(|claim| claim["metadata"]["annotations"].clone()),
-            [json!({SELECTED_NODE: "one", ADOPTED: "true"}), json!({SELECTED_NODE: "one"}), Value::Null]
+            [
+                json!({SELECTED_NODE: "one", ADOPTED: "true"}),
+                json!({SELECTED_NODE: "one", ADOPTED: "true"}),
+                Value::Null
+            ]
         );
     }
 }

@@ -89,7 +89,10 @@ impl Release<'_> {
 
     /// The commands that do what [`Self::stop`] does.
     pub fn way_back(self) -> Vec<String> {
-        let wait = "kubectl -n {} wait --for=delete pod -l app.kubernetes.io/part-of={} --timeout=10m";
+        let wait = Remedy::new(
+            "kubectl -n {} wait --for=delete pod -l app.kubernetes.io/part-of={} --timeout=10m",
+            &[self.namespace, self.name],
+        );
         let ports = (!self.borrowed.is_empty()).then(|| {
             let patch = r#"{"status":{"loadBalancer":{"ingress":null}}}"#;
             Remedy::new(
@@ -97,7 +100,7 @@ impl Release<'_> {
                 &[patch],
             )
         });
-        let others = ports.into_iter().chain([Remedy::new(wait, &[self.namespace, self.name])]);
+        let others = ports.into_iter().chain([wait]);
         std::iter::once(self.removal()).chain(others.map(|remedy| self.cluster.command(&remedy))).collect()
     }
 }
