@@ -34,6 +34,11 @@ pub(crate) fn service(pod: &Pod) -> Option<&Container> {
     spec.containers.first().filter(|container| is_of_compose && labels.get(NAME_LABEL) == Some(&container.name))
 }
 
+/// Whether the Pod runs a Compose project's Job. Other services start on its success.
+pub(crate) fn is_job(pod: &Pod) -> bool {
+    service(pod).is_some() && pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Job")
+}
+
 /// Whether a later apply may give the Pod's service a claim for its image's volumes.
 pub(crate) fn may_get_a_claim(pod: &Pod) -> bool {
     let is_of_deployment = pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "ReplicaSet");

@@ -13,6 +13,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 
 use self::termination::{kill, stop};
 use super::backoff::{CRASH, FORGIVEN_AFTER, go_duration};
+use super::compose;
 use super::model::*;
 use super::restart::stays_stopped;
 
@@ -99,7 +100,7 @@ pub struct Decision {
     pub wake_at: Option<Timestamp>,
     /// Nothing runs, and nothing ever will again.
     pub stopped: bool,
-    /// The Pod is out of time.
+    /// The Pod is out of time, or is a Compose Job's that must stop unfinished.
     pub verdict: Option<Verdict>,
 }
 
@@ -113,7 +114,7 @@ impl Decision {
 pub fn decide(desired: &Desired, seen: &Observed, memory: &Memory, now: Timestamp) -> Decision {
     let mut decision = Decision::default();
     if memory.verdict.is_none() && !already_terminal(desired) && !is_over(desired, seen, memory) {
-        decision.verdict = deadline(desired, memory, now, &mut decision);
+        decision.verdict = deadline(desired, memory, now, &mut decision).or_else(|| stopped_job(desired));
     }
     let condemned = memory.verdict.is_some() || decision.verdict.is_some() || already_terminal(desired);
     if desired.removed || desired.deleting() || desired.fenced || condemned {
@@ -160,6 +161,17 @@ fn deadline(desired: &Desired, memory: &Memory, now: Timestamp, decision: &mut D
     Some(Verdict {
         reason: "DeadlineExceeded".to_owned(),
         message: "Pod was active on the node longer than the specified deadline".to_owned(),
+    })
+}
+
+/// Fails the unfinished Pod of a Compose Job before its stop signal, at which most programs exit with 0.
+/// Kubernetes takes that for a success, and so does Barque for any other Job.
+///
+/// It is no disruption, which would replace the condition of whoever evicted the Pod.
+fn stopped_job(desired: &Desired) -> Option<Verdict> {
+    ((desired.deleting() || desired.fenced) && compose::is_job(&desired.pod)).then(|| Verdict {
+        reason: "Stopped".to_owned(),
+        message: "The Pod was told to stop before it had finished, so its Job has not succeeded.".to_owned(),
     })
 }
 

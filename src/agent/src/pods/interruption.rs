@@ -9,6 +9,7 @@ use barque_api::k8s_openapi::api::core::v1::PodStatus;
 use barque_api::stuck::INTERRUPTED;
 use serde::{Deserialize, Serialize};
 
+use super::compose;
 use super::decide::restarts;
 use super::model::{ContainerRecord, Desired, Kind, Memory, Observed, Verdict};
 use super::restart::failure_limit;
@@ -16,6 +17,12 @@ use super::resume::controller;
 
 /// A container that is interrupted again within this many seconds backs off, so that no cause restarts it in a tight loop.
 const SHORT_RUN_SECONDS: i64 = 5;
+
+/// Whether a Pod's exits are classified. A Compose Job's are even during its deletion: the Pod is often evicted
+/// because its machine went down, and the exit is seen only afterwards.
+pub fn exits_matter(desired: &Desired) -> bool {
+    !desired.removed && (!desired.deleting() || compose::is_job(&desired.pod))
+}
 
 /// The interruptions of one Pod. Part of its checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -105,12 +112,13 @@ impl Interruptions {
 mod tests {
     use std::sync::Arc;
 
+    use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::{Value, json};
 
     use super::*;
     use crate::pods::decide::{Action, decide};
     use crate::pods::status;
-    use crate::pods::testing::{at, desired, exited, ready, record, running, seen};
+    use crate::pods::testing::{at, desired, exited, ready, record, running, sandbox, seen};
 
     struct Pod {
         desired: Desired,
@@ -129,6 +137,28 @@ mod tests {
             Arc::make_mut(&mut desired.pod).metadata.annotations =
                 is_compose.then(|| [("barque.dev/restart".to_owned(), policy.to_owned())].into());
             Self { desired, seen: seen(Vec::new()), memory: ready(), interruptions: Interruptions::default() }
+        }
+
+        /// The Pod of a Job: a Compose project's, or one with the labels of a chart.
+        fn of_job(policy: &str, is_compose: bool) -> Self {
+            let mut pod =
+                Self::new(policy, json!({"enableServiceLinks": false, "automountServiceAccountToken": false}));
+            let mut labels =
+                json!({"app.kubernetes.io/name": "a", "app.kubernetes.io/part-of": "shop", "job-name": "o"});
+            if !is_compose {
+                labels["app.kubernetes.io/instance"] = json!("shop");
+            }
+            let owner = json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "o", "uid": "o", "controller": true}]);
+            let metadata = &mut Arc::make_mut(&mut pod.desired.pod).metadata;
+            metadata.labels = serde_json::from_value(labels).unwrap();
+            metadata.owner_references = serde_json::from_value(owner).unwrap();
+            pod
+        }
+
+        /// Marks it for deletion, and keeps the verdict as a worker does.
+        fn delete(&mut self) {
+            Arc::make_mut(&mut self.desired.pod).metadata.deletion_timestamp = Some(Time(at(19)));
+            self.memory.verdict = decide(&self.desired, &self.seen, &self.memory, at(19)).verdict;
         }
 
         /// The next attempt of a container ends at `second`, with a long back-off ahead of it.
@@ -191,6 +221,33 @@ mod tests {
         let mut pod = Pod::new("Never", json!({}));
         pod.ends("a", 0, 19, false);
         assert_eq!(pod.status()["phase"], "Succeeded");
+    }
+
+    #[test]
+    fn a_compose_job_that_is_told_to_stop_has_not_succeeded() {
+        for policy in ["Never", "OnFailure"] {
+            for (is_compose, at_deletion, phase) in
+                [(true, running(), "Failed"), (true, exited(0, 18), "Succeeded"), (false, running(), "Succeeded")]
+            {
+                let mut pod = Pod::of_job(policy, is_compose);
+                pod.seen.containers = vec![record("a", 0, at_deletion)];
+                pod.delete();
+                assert_eq!(exits_matter(&pod.desired), is_compose);
+                pod.seen = Observed { sandbox: Some(sandbox(false)), ..seen(vec![record("a", 0, exited(0, 19))]) };
+                let status = pod.status();
+                assert_eq!(status["phase"], phase, "{policy} {is_compose}");
+                assert!(status["conditions"].as_array().unwrap().iter().all(|it| it["type"] != "DisruptionTarget"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_compose_job_that_is_deleted_after_an_interruption_has_not_succeeded() {
+        let mut pod = Pod::of_job("OnFailure", true);
+        pod.ends("a", 0, 18, true);
+        pod.delete();
+        pod.seen.sandbox = Some(sandbox(false));
+        assert_eq!(pod.status()["phase"], "Failed");
     }
 
     #[test]

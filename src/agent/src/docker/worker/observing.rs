@@ -9,6 +9,7 @@ use crate::docker::namespaces::lifetime;
 use crate::engine::namespaces::is_mounted;
 use crate::engine::reading::Reading;
 use crate::pods::history;
+use crate::pods::interruption::exits_matter;
 
 impl Shared {
     /// A client with a connection of its own, for one periodic check.
@@ -145,7 +146,7 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, view: View) -> Result<
     let had_strays = lifetime::kill_strays(lifetime::doubtful_exits(&before, &seen)).await?;
     shared.cgroups.oom_log.mark(&before, &mut seen, || shared.cgroups.pod(&desired), now);
     let mut exits = Vec::new();
-    for record in seen.containers.iter().filter(|_| !desired.removed && !desired.deleting()) {
+    for record in seen.containers.iter().filter(|_| exits_matter(&desired)) {
         let old = before.containers.iter().find(|old| old.id == record.id);
         let Some(exit) = record.exit().filter(|_| old.map_or(!is_first, |old| old.exit().is_none())) else { continue };
         // A worker stops the sandbox only after it has seen every exit.

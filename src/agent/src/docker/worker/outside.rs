@@ -3,6 +3,7 @@
 use barque_api::stuck::INTERRUPTED;
 
 use super::*;
+use crate::pods::interruption::exits_matter;
 
 /// How long a container may stay paused, as for `docker commit` or a copy of its files.
 const PAUSE_LIMIT_SECONDS: u64 = 60;
@@ -17,10 +18,10 @@ pub(super) struct NewExit {
 }
 
 impl Worker {
-    /// Notes which exits are interruptions. Those of a Pod that is ending decide nothing.
+    /// Notes which exits are interruptions.
     pub(super) fn classify(&mut self, exits: Vec<NewExit>) {
         let desired = self.latest();
-        if desired.removed || desired.deleting() || already_terminal(&desired) {
+        if !exits_matter(&desired) || already_terminal(&desired) {
             return;
         }
         for NewExit { id, is_outage, was_requested } in exits {

@@ -530,6 +530,16 @@ pub const CHANGES: &[Change] = &[
         remedy: Sentence::text("to end the wait after a repair, restart the workload"),
     },
     Change {
+        code: "StoppedComposeJobs",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "A Compose Job whose Pod is evicted or deleted runs again. An exit with 0 used to complete it.",
+        ),
+        remedy: Sentence::text("make each such Job safe to repeat"),
+    },
+    Change {
         code: "EarlierComposeData",
         from: UP_TO_0_5,
         when: |_| true,
