@@ -41,6 +41,8 @@ struct Progress {
     healthy: bool,
     completed: bool,
     failed: bool,
+    /// See [`is_stopped`].
+    stopped: bool,
 }
 
 /// Why a Pod still waits.
@@ -97,7 +99,8 @@ impl ComposeDependencies {
                 )
             }
         };
-        Some(Progress { started, healthy, completed, failed })
+        let stopped = is_stopped(workload.at("spec"), workload.at("metadata"));
+        Some(Progress { started, healthy: healthy && !stopped, completed, failed, stopped })
     }
 
     /// Checks one entry of the annotation.
@@ -121,10 +124,22 @@ impl ComposeDependencies {
             None
         } else if progress.failed {
             Some(Obstacle::Broken(format!("Waiting for {workload}, which has failed; delete it and apply again")))
+        } else if progress.stopped {
+            Some(Obstacle::Broken(format!("Waiting for {workload}, which was scaled to 0; scale it up")))
         } else {
             Some(Obstacle::Pending(format!("Waiting for {service} to {goal}")))
         }
     }
+}
+
+/// Whether a workload was scaled to 0 by something other than an apply. As in Compose, nothing waits for a service
+/// whose own file gives it no replicas.
+fn is_stopped(spec: &Value, metadata: &Value) -> bool {
+    let is_from_file = |entry: &Value| {
+        (entry["operation"] == "Apply" || entry["manager"] == "kubectl-client-side-apply")
+            && entry["fieldsV1"]["f:spec"]["f:replicas"].is_object()
+    };
+    spec["replicas"] == 0 && !metadata.list("managedFields").iter().any(is_from_file)
 }
 
 fn has_run(pod: &Typed<Pod>) -> bool {
@@ -201,5 +216,36 @@ impl Controller for ComposeDependencies {
         }
         reconcile.writes.push(patch::write_to(PODS, record, WriteKind::Patch(open)));
         reconcile
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Cluster;
+
+    #[test]
+    fn a_service_without_replicas_is_healthy_only_if_its_file_says_so() {
+        for (operation, condition, waits) in
+            [("Update", "healthy", true), ("Apply", "healthy", false), ("Update", "started", false)]
+        {
+            let mut cluster = Cluster::with(|_| Vec::new());
+            let managed = json!([{"manager": "m", "operation": operation, "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
+            let metadata = json!({"name": "db", "namespace": "default", "managedFields": managed});
+            cluster.create("deployments.apps", json!({"metadata": metadata, "spec": {"replicas": 0}}));
+            cluster.patch_status("deployments.apps", "default", "db", json!({"observedGeneration": 1}));
+            let metadata = json!({"name": "db", "namespace": "default", "annotations": {WORKLOAD: "deployment/db"}});
+            cluster.create("services", json!({"metadata": metadata}));
+            let obstacle = ComposeDependencies(Arc::default()).obstacle(
+                &cluster.context().picture,
+                "default",
+                &format!("db={condition}"),
+            );
+            assert_eq!(
+                obstacle.map(|it| matches!(it, Obstacle::Broken(_))),
+                waits.then_some(true),
+                "{operation} {condition}"
+            );
+        }
     }
 }

@@ -149,6 +149,7 @@ impl Delivery {
         let Live { images, workloads, .. } = project.live(&cluster.remote).await?;
         let by_default = self.pins_by_default.get(cluster.position.unwrap_or(0)) == Some(&true);
         project.data.is_deployed = !workloads.is_empty();
+        existing::warn_of_stopped(cluster, project.drafts(), &workloads);
         let keeps_pins = self.kept.values().any(|kept| matches!(kept, Kept::Pinned(_)));
         let is_pinned = self.args.pin_images.unwrap_or(by_default || keeps_pins || pins::is_marked(&workloads));
         if is_pinned {

@@ -10,7 +10,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::containers;
+use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
+use crate::cmd::remedy::Remedy;
 
 const CONCURRENCY: usize = 8;
 
@@ -56,6 +58,30 @@ pub async fn read_live(remote: &Remote, conversion: &Conversion) -> Result<Live,
         own.max_by_key(|&it| it["metadata"].text("creationTimestamp")).cloned()
     });
     Ok(Live { images: Images::of(&found, &pods, &claims), workloads: newest.collect(), pods, claims })
+}
+
+/// Names the services that were scaled to 0 and stay so. An apply must not start them: their data may be under repair.
+pub fn warn_of_stopped(cluster: &Cluster, drafts: &[Value], live: &[Value]) {
+    for workload in live.iter().filter(|workload| stays_stopped(workload, drafts)) {
+        let [namespace, name] = ["namespace", "name"].map(|field| workload["metadata"].text(field));
+        let start = Remedy::new("kubectl -n {} scale deployment {} --replicas 1", &[namespace, name]);
+        cluster.note(format!(
+            "Warning: {name} was scaled to 0 and stays stopped. New Pods that need it healthy wait for `{}`",
+            cluster.command(&start)
+        ));
+    }
+}
+
+/// An apply leaves the number of replicas alone unless the file has one.
+fn stays_stopped(live: &Value, drafts: &[Value]) -> bool {
+    let is_own =
+        |draft: &&Value| draft["kind"] == "Deployment" && draft["metadata"]["name"] == live["metadata"]["name"];
+    // A number that the file had until now goes back to the default.
+    let was_applied =
+        |entry: &Value| entry["operation"] == "Apply" && entry["fieldsV1"]["f:spec"]["f:replicas"].is_object();
+    live["spec"]["replicas"] == 0
+        && !live["metadata"].list("managedFields").iter().any(was_applied)
+        && drafts.iter().find(is_own).is_some_and(|draft| draft["spec"]["replicas"].is_null())
 }
 
 /// For each object, the workload that the cluster has under its name, or null.
@@ -160,5 +186,25 @@ async fn list(remote: &Remote, path: &str) -> Result<Vec<Value>, RemoteError> {
     match remote.json(Method::GET, path, None).await?.get_mut("items").map(Value::take) {
         Some(Value::Array(items)) => Ok(items),
         _ => Err(RemoteError::Answer { server: remote.server().to_owned(), problem: format!("{path} is not a list") }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_stays_stopped_unless_its_file_has_or_had_replicas() {
+        for (replicas, operation, in_file, expected) in [
+            (0, "Update", None, true),
+            (1, "Update", None, false),
+            (0, "Update", Some(1), false),
+            (0, "Apply", None, false),
+        ] {
+            let managed = json!([{"operation": operation, "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
+            let live = json!({"metadata": {"name": "db", "managedFields": managed}, "spec": {"replicas": replicas}});
+            let draft = json!({"kind": "Deployment", "metadata": {"name": "db"}, "spec": {"replicas": in_file}});
+            assert_eq!(stays_stopped(&live, &[draft]), expected, "{replicas} {operation} {in_file:?}");
+        }
     }
 }

@@ -540,6 +540,14 @@ pub const CHANGES: &[Change] = &[
         remedy: Sentence::text("make each such Job safe to repeat"),
     },
     Change {
+        code: "StoppedDependencies",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text("A Compose service that was scaled to 0 no longer meets the condition service_healthy."),
+        remedy: Sentence::text("scale it up, or give it deploy.replicas: 0 in its file"),
+    },
+    Change {
         code: "EarlierComposeData",
         from: UP_TO_0_5,
         when: |_| true,
