@@ -7,7 +7,6 @@ use barque_admin::call::{CallError, Options};
 use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::ONE_OFF;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
-use barque_api::legacy::kubernetes::SELECTOR_MISMATCH;
 use barque_api::world::World;
 use barque_process::errln;
 use barque_process::errors::chain;
@@ -96,12 +95,8 @@ fn state(pod: &Value) -> State {
     }
     let conditions = list(pod, "/status/conditions");
     let unscheduled = conditions.iter().find(|it| it["type"] == "PodScheduled" && it["status"] == "False");
-    match unscheduled.or_else(|| statuses().find_map(|it| it["state"].get("waiting"))).map(explain) {
-        Some(why) if why.contains(SELECTOR_MISMATCH) => {
-            State::Waiting(format!("{why} (it needs an agent of 0.4.0 or later)"))
-        }
-        why => State::Waiting(why.unwrap_or_else(|| "no node has reported yet".to_owned())),
-    }
+    let why = unscheduled.or_else(|| statuses().find_map(|it| it["state"].get("waiting"))).map(explain);
+    State::Waiting(why.unwrap_or_else(|| "no node has reported yet".to_owned()))
 }
 
 /// Waits until `wanted` accepts the exit code, which is `None` while the container runs. Says what it waits for.
@@ -220,9 +215,10 @@ mod tests {
     #[test]
     fn only_the_container_itself_gives_an_exit_code() {
         let of = |name: &str, state: Value| json!({"containerStatuses": [{"name": name, "state": state}]});
-        let unscheduled = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "in use"}]});
+        let why = "0/1 nodes are available: 1 node(s) didn't match Pod's node affinity/selector.";
+        let unscheduled = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": why}]});
         for (status, expected) in [
-            (unscheduled, State::Waiting("in use".into())),
+            (unscheduled, State::Waiting(why.into())),
             (of("db", json!({"waiting": {"reason": "WaitingForTwin"}})), State::Waiting("WaitingForTwin".into())),
             (
                 of("db", json!({"waiting": {"message": "no image selector"}})),
