@@ -61,6 +61,8 @@ enum RunError {
     Stream(#[from] StreamError),
     #[error("the container could not run: {0}")]
     Failed(String),
+    #[error("the container was told to stop, so it may not have finished its work")]
+    Stopped,
     #[error("timed out: {0}")]
     TimedOut(String),
     #[error(
@@ -75,7 +77,14 @@ enum State {
     Waiting(String),
     Running,
     Exited(u8),
+    /// It ended with 0, but had been told to stop.
+    Stopped,
     Failed(String),
+}
+
+/// Whether the Pod was deleted or evicted, or its node has ended it.
+fn was_stopped(pod: &Value) -> bool {
+    pod["metadata"]["deletionTimestamp"].is_string() || !text(pod, "/status/reason").is_empty()
 }
 
 fn state(pod: &Value) -> State {
@@ -85,6 +94,7 @@ fn state(pod: &Value) -> State {
         let end = &own["state"]["terminated"];
         match end["exitCode"].as_i64() {
             Some(_) if end["reason"] == "StartError" => return State::Failed(explain(end)),
+            Some(0) if was_stopped(pod) => return State::Stopped,
             Some(code) => return State::Exited(u8::try_from(code).unwrap_or(u8::MAX)),
             None if own["state"]["running"].is_object() => return State::Running,
             None => {}
@@ -110,6 +120,7 @@ async fn wait<T>(
     while poll.again().await {
         let (found, why) = match state(&remote.json_with(Method::GET, &pod_path(pod), None, PERSISTENT).await?) {
             State::Failed(why) => return Err(RunError::Failed(why)),
+            State::Stopped => return Err(RunError::Stopped),
             State::Waiting(why) => (None, why),
             State::Running => (wanted(None), "its node has reported no exit code".to_owned()),
             State::Exited(code) => (wanted(Some(code)), String::new()),
@@ -155,7 +166,10 @@ async fn follow(
         started => started?,
     }
     match streams.connect(remote, pod, text(pod, "/metadata/annotations/barque.dev~1one-off"), &[]).await {
-        Ok(_) => wait(remote, pod, timeout, |code| code).await.map_err(detached),
+        Ok(_) => match wait(remote, pod, timeout, |code| code).await {
+            Err(RunError::Stopped) => Err(RunError::Stopped),
+            ended => ended.map_err(detached),
+        },
         Err(error @ StreamError::Local(_)) => Err(error.into()),
         Err(error) => Err(detached(error.into())),
     }
@@ -217,6 +231,8 @@ mod tests {
         let of = |name: &str, state: Value| json!({"containerStatuses": [{"name": name, "state": state}]});
         let why = "0/1 nodes are available: 1 node(s) didn't match Pod's node affinity/selector.";
         let unscheduled = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": why}]});
+        let mut interrupted = of("db", json!({"terminated": {"exitCode": 0}}));
+        interrupted["reason"] = json!("Interrupted");
         for (status, expected) in [
             (unscheduled, State::Waiting(why.into())),
             (of("db", json!({"waiting": {"reason": "WaitingForTwin"}})), State::Waiting("WaitingForTwin".into())),
@@ -231,6 +247,8 @@ mod tests {
                 State::Failed("x".into()),
             ),
             (of("proxy", json!({"terminated": {"exitCode": 0}})), State::Waiting("no node has reported yet".into())),
+            (of("db", json!({"terminated": {"exitCode": 0}})), State::Exited(0)),
+            (interrupted, State::Stopped),
             (json!({"phase": "Failed", "message": "evicted"}), State::Failed("evicted".into())),
         ] {
             assert_eq!(state(&json!({"metadata": {"annotations": {ONE_OFF: "db"}}, "status": status})), expected);
