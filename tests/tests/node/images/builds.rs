@@ -17,6 +17,7 @@ async fn a_project_is_built_in_order_and_only_its_changes_are_deployed() {
     a_base_is_built_first(&user).await;
     a_runner_without_a_cache_changes_nothing(&user).await;
     a_change_and_a_new_base_are_deployed(&user).await;
+    a_rebuilt_base_is_deployed_once_even_after_a_diff(&user).await;
     if tools::DOCKER_PLUGINS.available() {
         buildkit_gets_what_compose_gives_it(&user).await;
     }
@@ -66,6 +67,17 @@ async fn a_change_and_a_new_base_are_deployed(user: &Workstation) {
     let patch = format!("printf 'FROM {}\\nENV PATCHED=1\\n' | docker build --quiet --tag base:1 -", docker::IMAGE);
     user.sh(&format!("{patch}; barque apply")).await.ok();
     assert_ne!(user.image("shop").await, before);
+}
+
+async fn a_rebuilt_base_is_deployed_once_even_after_a_diff(user: &Workstation) {
+    let before = user.image("shop").await;
+    user.sh("docker build --quiet --no-cache --tag shop-worker .").await.ok();
+    user.additions().await;
+    user.sh("barque apply").await.ok();
+    let rebuilt = user.image("shop").await;
+    assert_ne!(rebuilt, before);
+    user.sh("barque apply").await.ok();
+    assert_eq!(user.image("shop").await, rebuilt);
 }
 
 async fn buildkit_gets_what_compose_gives_it(user: &Workstation) {

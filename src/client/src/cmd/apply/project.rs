@@ -2,6 +2,7 @@
 //! claims, built once, and converted again for each cluster.
 
 mod made;
+mod rebuilds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

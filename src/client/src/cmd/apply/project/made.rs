@@ -1,12 +1,13 @@
 //! The images of a project's built services, and whether a cluster gets them or keeps those that it runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use barque_admin::images::ShippedImage;
 use barque_api::validation::Fields as _;
 use barque_compose::Recipe;
 use serde_json::Value;
 
+use super::rebuilds::EarlierBuilds;
 use crate::cmd::apply::build::{self, Settings};
 use crate::cmd::apply::error::ApplyError;
 use crate::cmd::apply::fingerprint::{self, Listing};
@@ -36,6 +37,8 @@ pub struct Made {
     is_built: bool,
     /// `--no-cache`.
     is_forced: bool,
+    /// The short ids of the images that the user has rebuilt into this one.
+    superseded: BTreeSet<String>,
 }
 
 /// What a cluster runs for a service.
@@ -47,6 +50,8 @@ struct Running<'a> {
     is_available: bool,
     /// It is the one that this machine has.
     is_same: bool,
+    /// The user has rebuilt it on this machine.
+    is_superseded: bool,
 }
 
 /// Builds the images, and then pushes them if `settings` say so. `command` tells how to ship them again.
@@ -60,11 +65,14 @@ pub async fn build_all(
     let mut replaced: Vec<String> = names.filter_map(|name| tidy::id(&name)).collect();
     replaced.dedup();
     let (mut all, mut earlier, mut ids) = (Vec::new(), BTreeMap::new(), Vec::new());
-    for recipe in recipes {
+    let earlier_builds: Vec<EarlierBuilds> = recipes.iter().map(EarlierBuilds::read).collect();
+    let rebuilt = rebuilt_services(recipes, &earlier_builds);
+    for (recipe, earlier_builds) in recipes.iter().zip(&earlier_builds) {
         let before = Listing::of(recipe, directory);
         let built = build::build(recipe, directory, settings)?;
         ids.push(built.id.clone());
         let mut made = Made { is_built: true, is_forced: settings.no_cache, ..Made::of(recipe) };
+        made.superseded = earlier_builds.record(&built.id, rebuilt.contains(&made.service));
         made.fingerprint =
             before.and_then(|before| fingerprint::of(recipe, directory, &before, &earlier, built.uses_local_images));
         earlier.extend(made.fingerprint.clone().map(|it| (made.service.clone(), it)));
@@ -89,6 +97,20 @@ pub async fn build_all(
     Ok(all)
 }
 
+/// The services whose names in Compose have images that Barque has not built, and those that are built from them.
+fn rebuilt_services(recipes: &[Recipe], earlier_builds: &[EarlierBuilds]) -> BTreeSet<String> {
+    let mut rebuilt = BTreeSet::<String>::new();
+    for recipe in recipes {
+        let id = recipe.tags.first().and_then(|tag| tidy::id(tag));
+        // Services may share a name.
+        let is_foreign = id.is_some_and(|id| !earlier_builds.iter().any(|builds| builds.contains(&id)));
+        if is_foreign || recipe.after.iter().any(|base| rebuilt.contains(base)) {
+            rebuilt.insert(recipe.build.service.clone());
+        }
+    }
+    rebuilt
+}
+
 /// For `--no-build`: takes the images that Docker has under Compose's names, if there is a Docker.
 pub async fn find_all(
     recipes: &[Recipe],
@@ -102,6 +124,7 @@ pub async fn find_all(
             made.local = Some(inspect(recipe, &id, command).await?);
             // What an earlier apply has left is no reason for a restart. An image that the user has built is.
             if tidy::id(&build::local_name(recipe)) == Some(id) {
+                made.superseded = EarlierBuilds::read(recipe).superseded;
                 let listing = Listing::of(recipe, directory);
                 made.fingerprint =
                     listing.and_then(|it| fingerprint::of(recipe, directory, &it, &earlier, !recipe.build.pull));
@@ -167,23 +190,25 @@ impl Made {
 
     fn running<'a>(&self, workload: &'a Value, held: &[ShippedImage]) -> Running<'a> {
         let image = containers::first(workload).text("image");
-        let (is_available, is_same) = if let Some(pushed) = &self.pushed {
+        let (is_available, is_same, short_id) = if let Some(pushed) = &self.pushed {
             let [old, new] = [image, pushed.as_str()].map(|it| it.rsplit_once(':').map(|(repository, _)| repository));
-            (old == new, image == pushed)
+            (old == new, image == pushed, image.rsplit_once(':').map(|(_, tag)| tag))
         } else {
             let record = held.iter().find(|it| it.image.contents.name.to_string() == image);
             let record = record.filter(|it| self.needs_other_than(&it.image.contents.platform).is_none());
             (
                 record.is_some(),
                 record.zip(self.local.as_ref()).is_some_and(|(it, local)| it.image.source_id == local.id),
+                record.and_then(|it| build::tag(&it.image.source_id)),
             )
         };
-        Running { image, fingerprint: recorded(workload), is_available, is_same }
+        let is_superseded = short_id.is_some_and(|id| self.superseded.contains(id));
+        Running { image, fingerprint: recorded(workload), is_available, is_same, is_superseded }
     }
 
     /// The same image is shipped again, which sends nothing, but repairs its copies and its record.
     fn reason_to_keep(&self, running: &Running<'_>) -> Option<&'static str> {
-        if !running.is_available || running.is_same || self.is_forced {
+        if !running.is_available || running.is_same || running.is_superseded || self.is_forced {
             None
         } else if self.local.is_none() && self.pushed.is_none() {
             Some("of --no-build")
@@ -217,6 +242,7 @@ mod tests {
 
     #[test]
     fn an_image_is_kept_only_if_it_has_the_same_sources() {
+        let rebuilt = |id: &str| Made { superseded: [id.to_owned()].into(), ..built(Some("f")) };
         for (made, image, sources, expected) in [
             (built(Some("f")), "r:5000/db:old", "f r:5000/db:old", true),
             (built(Some("g")), "r:5000/db:old", "f r:5000/db:old", false),
@@ -224,6 +250,8 @@ mod tests {
             (built(Some("f")), "r:5000/db:by-hand", "f r:5000/db:old", false),
             (built(Some("f")), "elsewhere/db:old", "f elsewhere/db:old", false),
             (Made { is_forced: true, ..built(Some("f")) }, "r:5000/db:old", "f r:5000/db:old", false),
+            (rebuilt("old"), "r:5000/db:old", "f r:5000/db:old", false),
+            (rebuilt("other"), "r:5000/db:old", "f r:5000/db:old", true),
             (Made::default(), "shipped.barque.internal/shop/db:lost", "", false),
         ] {
             let metadata = json!({"annotations": {SOURCES: sources}});
@@ -234,7 +262,7 @@ mod tests {
 
     #[test]
     fn only_a_build_tells_the_sources_of_a_new_image() {
-        let running = Running { image: "old", fingerprint: Some("f"), is_available: true, is_same: false };
+        let running = Running { image: "old", fingerprint: Some("f"), is_available: true, ..Running::default() };
         assert!(Made::default().reason_to_keep(&running).is_some());
         assert_eq!(Made::default().sources(&running, "old").as_deref(), Some("f old"));
         assert_eq!(built(Some("g")).sources(&running, "new").as_deref(), Some("g new"));
