@@ -129,6 +129,8 @@ fn read(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<Recipe,
         cache_to: texts(&section.get("cache_to"))?,
         ..Recipe::default()
     };
+    // The user says that the sources do not tell the whole image.
+    recipe.inputs.is_partial |= service.get("x-keep-image").flag()? == Some(false);
     let platforms = section.get("platforms");
     match (texts(&platforms)?.as_slice(), recipe.build.platform.clone()) {
         ([only], None) => recipe.build.platform = Some(only.clone()),

@@ -38,6 +38,16 @@ fn a_base_is_built_before_its_users() {
 }
 
 #[test]
+fn a_service_can_decline_to_keep_its_image() {
+    for (keys, is_partial) in [("", false), ("x-keep-image: true", false), ("x-keep-image: false", true)] {
+        let text = format!("services: {{a: {{build: {{dockerfile_inline: FROM x}}, {keys}}}}}");
+        let (found, converted) = read(&text, &[], &[]);
+        assert_eq!(found[0].inputs.is_partial, is_partial, "{keys}");
+        assert!(converted.warnings.iter().all(|warning| !warning.to_string().contains("x-keep-image")), "{keys}");
+    }
+}
+
+#[test]
 fn the_keys_of_a_build_carry_over() {
     let included = "secrets: {key: {file: key.pem}, token: {environment: TOKEN}}
 services:

@@ -408,7 +408,10 @@ pub const CHANGES: &[Change] = &[
             "A Compose service whose sources are unchanged keeps its image, even without a build cache. \
                  The first apply may restart it once.",
         ),
-        remedy: Sentence::new("to refresh what a RUN downloads, run `{}`", &["barque apply --no-cache"]),
+        remedy: Sentence::new(
+            "to refresh what a RUN downloads, run `{}`; to deploy every new image, set x-keep-image: false",
+            &["barque apply --no-cache"],
+        ),
     },
     Change {
         code: "BuildTags",
