@@ -20,7 +20,7 @@ const MAX_ALERTS: usize = 16;
 /// The labels that tell the alerts of one incident apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// `None` if a leader of 0.4.0 fired it, in the group that all findings shared.
+    /// `None` in the group that all findings share: for a grouped webhook, or from a leader of 0.4.0.
     pub escalation: Option<u32>,
     pub severity: Severity,
 }

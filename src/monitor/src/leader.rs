@@ -210,7 +210,11 @@ impl<'a> Evaluations<'a> {
 
     fn next_message(&mut self, receiver: &Receiver, context: &DutyContext) -> Option<(Message, Option<Step>)> {
         let wants = |severity, is_application| receiver.wants(severity, is_application);
-        if receiver.is_webhook() {
+        if receiver.is_grouped()
+            && let Some((message, step)) = self.tracker.next_ungrouped_alert(receiver.name(), context.world.now())
+        {
+            Some((message, Some(step)))
+        } else if receiver.is_webhook() && !receiver.is_grouped() {
             let (message, step) = self.tracker.next_alert(receiver.name(), wants, context.world.now())?;
             Some((message, Some(step)))
         } else {

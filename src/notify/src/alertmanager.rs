@@ -67,7 +67,7 @@ fn alert(message: &Message, finding: &Finding, end: Option<Timestamp>, now: Time
     ]);
     let digest = Sha256::digest(match message.escalation {
         Some(_) => label_set(&identity),
-        // A master of 0.4.0 may have fired it.
+        // In the shared group, it stays the same while the finding lasts.
         None => format!("{}/{}", message.cluster, finding.key()),
     });
     let impact = if finding.impact.is_empty() { String::new() } else { format!("Impact: {}. ", finding.impact) };

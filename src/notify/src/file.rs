@@ -21,6 +21,8 @@ pub struct ReceiverConfig {
     pub min_severity: MinSeverity,
     #[serde(default)]
     pub applications: bool,
+    #[serde(default)]
+    pub grouped: bool,
     pub webhook: Option<HttpConfig>,
     pub slack: Option<HttpConfig>,
     pub text: Option<HttpConfig>,

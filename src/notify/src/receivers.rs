@@ -97,6 +97,7 @@ pub struct Receiver {
     name: String,
     min_severity: Severity,
     applications: bool,
+    grouped: bool,
     channel: Channel,
 }
 
@@ -109,8 +110,11 @@ enum Channel {
 
 impl Receiver {
     fn new(config: ReceiverConfig, client: &Client, ca_pem: Option<&str>) -> Result<Self, Problem> {
-        let ReceiverConfig { name, min_severity, applications, webhook, slack, text, email } = config;
+        let ReceiverConfig { name, min_severity, applications, grouped, webhook, slack, text, email } = config;
         check_name("name", &name)?;
+        if grouped && webhook.is_none() {
+            return Err(Problem::new("grouped", "only a `webhook` has this option"));
+        }
         let (key, channel) = match (webhook, slack, text, email) {
             (Some(it), None, None, None) => ("webhook", Endpoint::new(it, client).map(Channel::Webhook)),
             (None, Some(it), None, None) => ("slack", Endpoint::new(it, client).map(Channel::Slack)),
@@ -119,7 +123,7 @@ impl Receiver {
             _ => return Err(Problem::new("", "expected exactly one of `webhook`, `slack`, `text` and `email`")),
         };
         let channel = channel.map_err(|problem| problem.within(key))?;
-        Ok(Self { name, min_severity: min_severity.severity(), applications, channel })
+        Ok(Self { name, min_severity: min_severity.severity(), applications, grouped, channel })
     }
 
     /// Unique in its file, and safe in keys, labels and logs.
@@ -130,6 +134,11 @@ impl Receiver {
     /// Whether it gets Alertmanager's payload, and so tells problems apart by their keys.
     pub fn is_webhook(&self) -> bool {
         matches!(self.channel, Channel::Webhook(_))
+    }
+
+    /// Whether it is a webhook that gets all findings in one group, each with one fingerprint for as long as it lasts.
+    pub fn is_grouped(&self) -> bool {
+        self.grouped
     }
 
     /// Whether it takes such a finding.

@@ -2,6 +2,7 @@
 //!
 //! A pager ignores news under a key that somebody has acknowledged. So each version of an incident is an alert in a
 //! group of its own, which is resolved after the next version has fired, or when the incident ends.
+//! A grouped webhook gets [`Tracker::message`] instead.
 
 use std::cmp::Reverse;
 
@@ -18,6 +19,8 @@ enum Action {
     Fire,
     ResolveEnded,
     ResolveSuperseded,
+    /// The webhook has become a grouped one.
+    ResolveRegrouped,
 }
 
 /// What a message from [`Tracker::next_alert`] does.
@@ -37,6 +40,21 @@ impl Tracker {
         now: Timestamp,
     ) -> Option<(Message, Step)> {
         let step = self.next_step(receiver, wants)?;
+        self.request(receiver, step, now)
+    }
+
+    /// For a grouped webhook: resolves an alert from before it was one, which no message of the group would.
+    pub fn next_ungrouped_alert(&mut self, receiver: &str, now: Timestamp) -> Option<(Message, Step)> {
+        let closed = self.closed.values().map(|incident| (Action::ResolveEnded, incident));
+        let open = self.open.values().map(|open| (Action::ResolveRegrouped, &open.incident));
+        let step = closed.chain(open).find_map(|(action, incident)| {
+            let alert = incident.firing(receiver).into_iter().find(|alert| alert.escalation.is_some())?;
+            Some(Step { key: incident.finding.key(), action, alert })
+        })?;
+        self.request(receiver, step, now)
+    }
+
+    fn request(&mut self, receiver: &str, step: Step, now: Timestamp) -> Option<(Message, Step)> {
         let mut message = Message::default();
         message.escalation = step.alert.escalation;
         if step.alert.escalation.is_none() {
@@ -58,6 +76,10 @@ impl Tracker {
             }
             Action::ResolveSuperseded => {
                 "the problem got worse, and continues as a new alert".clone_into(&mut finding.problem);
+                message.resolved.push((finding, now));
+            }
+            Action::ResolveRegrouped => {
+                "the problem continues in the group of all findings".clone_into(&mut finding.problem);
                 message.resolved.push((finding, now));
             }
         }
@@ -102,6 +124,12 @@ impl Tracker {
         let Some(incident) = self.incident_of(step) else { return };
         let mut firing = incident.firing(receiver);
         firing.retain(|it| step.action == Action::Fire || *it != step.alert);
+        if step.action == Action::ResolveRegrouped && firing.iter().all(|alert| alert.escalation.is_none()) {
+            // No version that is due is zero, so the group's next message has it.
+            incident.sent.insert(receiver.to_owned(), 0);
+            incident.alerts.remove(receiver);
+            return;
+        }
         if step.action == Action::Fire || firing.is_empty() {
             incident.sent.insert(receiver.to_owned(), incident.version);
         }

@@ -302,7 +302,7 @@ impl Tracker {
         self.open.values().filter(|it| it.is_stored).map(|it| &it.incident).chain(self.closed.values())
     }
 
-    /// One message with all that a receiver of texts has yet to hear.
+    /// One message with all that a receiver of texts or a grouped webhook has yet to hear.
     pub fn message(&self, receiver: &str, wants: impl Fn(Severity, bool) -> bool) -> Option<Message> {
         let mut message = Message::default();
         for incident in self.incidents().filter(|it| it.concerns(receiver, &wants)) {

@@ -299,3 +299,24 @@ fn what_0_4_0_has_sent_is_not_repeated_and_is_resolved_in_its_group() {
     run.silent(30, &[]);
     assert_eq!(run.alerts("r"), ["-NoCapacity critical Some(1) 0", "-MasterDown warning None 0"]);
 }
+
+#[test]
+fn a_webhook_that_becomes_grouped_is_left_with_no_alert_outside_the_group() {
+    let mut run = Run { is_receiver_down: true, ..Run::new() };
+    run.silent(30, &[down("m1"), down("m2")]);
+    assert_eq!(run.alerts("r").len(), 2);
+    run.silent(30, &[down("m1")]);
+    run.change_leader();
+    let mut resolved = Vec::new();
+    while let Some((message, step)) = run.tracker.next_ungrouped_alert("r", run.now.time) {
+        resolved.push(format!("{} {:?}", message.resolved[0].0.subject, message.escalation));
+        run.tracker.mark_alert_sent("r", &step);
+    }
+    assert_eq!(resolved, ["m2 Some(0)", "m1 Some(0)"]);
+    run.is_receiver_down = false;
+    assert_eq!(run.during(30, &[down("m1")]), ["60 +m1"]);
+    // Without the option again, it is resolved in the group.
+    run.is_receiver_down = true;
+    run.silent(30, &[]);
+    assert_eq!(run.alerts("r"), ["-MasterDown warning None 0"]);
+}

@@ -25,6 +25,7 @@ fn a_bad_file_is_refused_with_its_line_and_without_its_secrets() {
         ("name: b", "exactly one of"),
         ("name: b, text: {url: SECRET}, slack: {url: SECRET}", "exactly one of"),
         ("name: b, minSeverity: SECRET", "unknown value, expected one of `info`"),
+        ("name: b, grouped: true, text: {url: 'https://a.test/SECRET'}", "only a `webhook`"),
         ("name: b, webhok: {}", "unknown key; did you mean `webhook`?"),
         ("name: b, slack: 'https://a.test/SECRET'", "`name: value` pairs"),
         ("name: b, slack: {url:https://a.test/SECRET}", "unknown key"),

@@ -242,7 +242,9 @@ pub const CHANGES: &[Change] = &[
         effect: Sentence::text(
             "A webhook gets each finding in a group of its own, and a new alert when the problem gets worse.",
         ),
-        remedy: Sentence::text("to get fewer pages, group the alerts by their labels in your paging service"),
+        remedy: Sentence::text(
+            "to keep one group and stable fingerprints, give the receiver `grouped: true` after the upgrade",
+        ),
     },
     Change {
         code: "AdvisoryFindings",
