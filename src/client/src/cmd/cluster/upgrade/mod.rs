@@ -1,6 +1,8 @@
 //! `barque cluster upgrade`: the arguments, the preflight and the summary of [`barque_operations::upgrade`].
 
 mod changes;
+#[cfg(test)]
+mod corrections;
 mod preflight;
 mod report;
 #[cfg(test)]
