@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::StatusError;
+use crate::failure_output::FailureOutput;
 
 /// The route that applies several objects in one transaction.
 pub const APPLY_PATH: &str = "/barque/v1/apply";
@@ -45,6 +46,9 @@ pub struct RevisionDetails {
     /// The uids of the Compose services that it updated, and that were running before.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub must_keep_running: Vec<String>,
+    /// What the container that failed it has printed. Masters up to 0.5.0 neither show nor keep it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<FailureOutput>,
 }
 
 /// The `reason` of an error's cause if a request has an object twice. Its `field` is the position of the first.

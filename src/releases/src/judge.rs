@@ -123,6 +123,14 @@ pub fn culprit(workloads: &[(String, Health)]) -> Option<&str> {
     Some(name.as_str())
 }
 
+/// Whether a workload's containers may explain a [`Verdict::Failed`]. After a timeout any that waits may, because the
+/// culprit can be waiting for another. Without a culprit, containers keep restarting.
+pub fn may_explain(workloads: &[(String, Health)], name: &str) -> bool {
+    let Some(culprit) = culprit(workloads) else { return true };
+    let waits = |name: &str| workloads.iter().any(|(own, it)| own == name && matches!(it, Health::Waiting(_)));
+    name == culprit || (waits(culprit) && waits(name))
+}
+
 #[cfg(test)]
 mod tests {
     use barque_api::Object;
@@ -165,6 +173,17 @@ mod tests {
             let verdict = judge.judge_in(&snapshot, &[("web".to_owned(), waiting())], policy, moment);
             assert_eq!(verdict != Verdict::Undecided, fails, "{age}");
         }
+    }
+
+    #[test]
+    fn a_workload_that_is_only_starting_does_not_explain_a_crash() {
+        let explaining = |states: [Health; 3]| {
+            let workloads: Vec<(String, Health)> = ["a", "b", "c"].map(str::to_owned).into_iter().zip(states).collect();
+            ["a", "b", "c"].map(|name| may_explain(&workloads, name))
+        };
+        assert_eq!(explaining([waiting(), Health::Failed(String::new()), up(1)]), [false, true, false]);
+        assert_eq!(explaining([waiting(), waiting(), up(1)]), [true, true, false]);
+        assert_eq!(explaining([up(0), up(0), up(1)]), [true; 3]);
     }
 
     #[test]

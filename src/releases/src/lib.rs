@@ -6,8 +6,10 @@
 
 mod actions;
 mod baseline;
+mod compat;
 mod jobs;
 mod judge;
+mod output;
 mod revisions;
 mod workloads;
 
@@ -15,22 +17,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_apiserver::Pipeline;
 use barque_apiserver::pipeline::releases::{self, Phase, RELEASES, UNWATCHED};
+use barque_apiserver::{NodeProxy, Pipeline};
 use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 use barque_store::{Op, Snapshot, Term};
 
 use actions::NAME;
+pub use compat::duty;
 pub use jobs::replaced_jobs_duty;
 use revisions::Revisions;
 use workloads::Workloads;
 
 const DELETIONS_PER_TRANSACTION: usize = 100;
-
-/// The controller.
-pub fn duty(pipeline: &Arc<Pipeline>) -> Arc<dyn Duty> {
-    Arc::new(Releases { pipeline: Arc::clone(pipeline) })
-}
 
 /// For the cluster's status: armed releases that the leader of this term would not roll back.
 pub fn problem(snapshot: &Snapshot, term: u64) -> Option<String> {
@@ -42,8 +40,17 @@ pub fn problem(snapshot: &Snapshot, term: u64) -> Option<String> {
     (armed > 0).then(|| format!("{armed} progressing releases would not be rolled back, because {UNWATCHED}"))
 }
 
-struct Releases {
+/// The controller.
+pub struct Releases {
     pipeline: Arc<Pipeline>,
+    nodes: Option<Arc<dyn NodeProxy>>,
+}
+
+impl Releases {
+    /// With `nodes`, a failed revision keeps the end of the failed container's log.
+    pub fn new(pipeline: Arc<Pipeline>, nodes: Option<Arc<dyn NodeProxy>>) -> Self {
+        Self { pipeline, nodes }
+    }
 }
 
 #[async_trait]
@@ -53,7 +60,7 @@ impl Duty for Releases {
     }
 
     async fn run(&self, context: DutyContext) {
-        let revisions = Revisions::new(Arc::clone(&self.pipeline), context.clone());
+        let revisions = Revisions::new(Arc::clone(&self.pipeline), self.nodes.clone(), context.clone());
         let workloads = Workloads::new(Arc::clone(&self.pipeline), context.clone());
         tokio::join!(drive(revisions, &context), drive(workloads, &context), drive(Trim, &context));
     }

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::failure_output::FailureOutput;
 use barque_api::manifest::RevisionDetails;
 use barque_api::{Object, StatusError};
-use barque_apiserver::pipeline::releases::health::{Unserved, stale_configuration};
+use barque_apiserver::pipeline::releases::health::{Unserved, stale_configuration, suspect};
 use barque_apiserver::pipeline::releases::{
     self, Changed, Health, Member, Phase, RELEASES, Release, Undo, has_health, health,
 };
-use barque_apiserver::{Pipeline, RequestContext, User, is_stale_term};
+use barque_apiserver::{NodeProxy, Pipeline, RequestContext, User, is_stale_term};
 use barque_runtime::{DutyContext, Loop, LoopError, Pass};
 use barque_store::tables::DecodeError;
 use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError, View};
@@ -24,6 +25,7 @@ use tracing::{info, warn};
 use super::actions::{NAME, Progressing, TICK, is_transient, unblock, warn_about};
 use super::baseline::Baseline;
 use super::judge::{self, Judge, Verdict};
+use super::output;
 
 const MAX_CONCURRENT_ROLLBACKS: usize = 8;
 /// In the message of a healthy revision.
@@ -45,7 +47,8 @@ struct Rollout {
     /// The last states of Jobs that are gone.
     finished: HashMap<Key, Option<Arc<Record>>>,
     judge: Judge,
-    rollback: Option<AbortHandle>,
+    /// The task that records its failure, or rolls it back.
+    ending: Option<AbortHandle>,
 }
 
 impl Rollout {
@@ -72,7 +75,7 @@ impl Rollout {
             since: first.created,
             finished: HashMap::new(),
             judge: Judge::default(),
-            rollback: None,
+            ending: None,
         })
     }
 
@@ -117,24 +120,26 @@ fn foreign_change(steps: &[Changed], live: &Object) -> Option<String> {
 
 pub struct Revisions {
     pipeline: Arc<Pipeline>,
+    nodes: Option<Arc<dyn NodeProxy>>,
     context: DutyContext,
     started: Instant,
     progressing: Progressing,
     rollouts: HashMap<Key, Rollout>,
-    rollbacks: JoinSet<()>,
+    endings: JoinSet<()>,
     /// Held for one attempt, so that rollbacks that keep failing do not keep others waiting.
     permits: Arc<Semaphore>,
 }
 
 impl Revisions {
-    pub fn new(pipeline: Arc<Pipeline>, context: DutyContext) -> Self {
+    pub fn new(pipeline: Arc<Pipeline>, nodes: Option<Arc<dyn NodeProxy>>, context: DutyContext) -> Self {
         Self {
             pipeline,
+            nodes,
             context,
             started: Instant::now(),
             progressing: Progressing::default(),
             rollouts: HashMap::new(),
-            rollbacks: JoinSet::new(),
+            endings: JoinSet::new(),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_ROLLBACKS)),
         }
     }
@@ -145,7 +150,7 @@ impl Revisions {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(Rollout::of(snapshot, head)?),
         };
-        if rollout.rollback.as_ref().is_some_and(|task| !task.is_finished()) {
+        if rollout.ending.as_ref().is_some_and(|task| !task.is_finished()) {
             return Ok(());
         }
         let now = context.world.now().as_second();
@@ -168,6 +173,8 @@ impl Revisions {
             Verdict::Undecided => return Ok(()),
             Verdict::Healthy if unjudged.is_empty() => {
                 let mut details = head.details(snapshot)?;
+                // An earlier leader may have been about to roll it back.
+                details.output = None;
                 let (phase, message) = match Judge::default().judge(&unserved.problems, head.policy, moment) {
                     Verdict::Undecided => return Ok(()),
                     Verdict::Healthy => {
@@ -184,24 +191,44 @@ impl Revisions {
             }
             // Nothing is rolled back: the change may be somebody's repair.
             Verdict::Healthy => {
-                return fail(context, head, format!("not checked: {}", unjudged.join("; "))).await;
+                return fail(context, head, format!("not checked: {}", unjudged.join("; ")), None).await;
             }
             Verdict::Failed(reason) => reason,
         };
-        if !head.policy.rollback {
-            fail(context, head, reason).await
+        let stays_with = if !head.policy.rollback {
+            Some(reason.clone())
         } else if !rollout.has_changes {
-            fail(context, head, format!("{reason}; it changed nothing that could be rolled back")).await
-        } else if moment.is_late(head.policy) {
-            fail(context, head, format!("{reason}; not rolled back: no leader watched it in time")).await
+            Some(format!("{reason}; it changed nothing that could be rolled back"))
         } else {
-            let culprit =
-                live.into_iter().find(|(name, _)| judge::culprit(&states) == Some(name.as_str())).map(|(_, it)| it);
-            let (pipeline, permits) = (Arc::clone(&self.pipeline), Arc::clone(&self.permits));
-            let task = roll_back(pipeline, permits, context.clone(), head.clone(), rollout.to, reason, culprit);
-            rollout.rollback = Some(self.rollbacks.spawn(task));
-            Ok(())
-        }
+            moment.is_late(head.policy).then(|| format!("{reason}; not rolled back: no leader watched it in time"))
+        };
+        let explaining = live.iter().filter(|(name, _)| judge::may_explain(&states, name));
+        let explaining: Vec<Arc<Record>> = explaining.map(|(_, workload)| Arc::clone(workload)).collect();
+        let source = self.nodes.clone().zip(suspect(snapshot, &explaining));
+        let culprit =
+            live.into_iter().find(|(name, _)| judge::culprit(&states) == Some(name.as_str())).map(|(_, it)| it);
+        let (pipeline, permits) = (Arc::clone(&self.pipeline), Arc::clone(&self.permits));
+        let (context, head, to) = (context.clone(), head.clone(), rollout.to);
+        // In a task, so that a slow node keeps no other release waiting.
+        rollout.ending = Some(self.endings.spawn(async move {
+            let output = match source {
+                Some((nodes, container)) => Some(output::read(&*nodes, container).await),
+                None => None,
+            };
+            let (namespace, release, revision) = (&head.namespace, &head.name, head.revision);
+            if let Some(message) = stays_with {
+                if let Err(error) = fail(&context, &head, message, output).await {
+                    warn!(%namespace, %release, revision, %error, "cannot record a release's failure; retrying");
+                }
+                return;
+            }
+            // The rollback matters more.
+            if let Err(error) = keep_output(&context, &head, output).await {
+                warn!(%namespace, %release, revision, %error, "cannot keep the output of a failed release");
+            }
+            roll_back(pipeline, permits, context, head, to, reason, culprit).await;
+        }));
+        Ok(())
     }
 }
 
@@ -215,7 +242,7 @@ impl Loop for Revisions {
         if !releases::is_watched(&snapshot, term) {
             self.context.commit(Vec::new(), vec![releases::watcher(term)]).await?;
         }
-        while self.rollbacks.try_join_next().is_some() {}
+        while self.endings.try_join_next().is_some() {}
         let mut progressing = std::mem::take(&mut self.progressing);
         let heads = progressing.in_snapshot(&snapshot);
         let keys: HashSet<Key> = heads.iter().map(Release::key).collect();
@@ -241,16 +268,32 @@ fn healthy_message(head: &Release, warnings: &[String]) -> String {
     first.into_iter().chain(warnings.iter().map(|it| format!("warning: {it}"))).collect::<Vec<_>>().join("; ")
 }
 
-/// The precondition that a revision is still progressing, unless it no longer is.
-fn still_progressing(context: &DutyContext, head: &Release) -> Result<Option<Precondition>, DecodeError> {
+/// A revision as it is now, and the precondition that it stays so; `None` if it is no longer progressing.
+fn still_progressing(context: &DutyContext, head: &Release) -> Result<Option<(Release, Precondition)>, DecodeError> {
     let snapshot = context.store.view().snapshot();
     let Some(record) = snapshot.get(&head.key()) else { return Ok(None) };
-    let is_progressing = Release::decode(record)?.phase == Phase::Progressing;
-    Ok(is_progressing.then(|| Precondition::Revision(head.key(), record.revision())))
+    let (current, unchanged) = (Release::decode(record)?, Precondition::Revision(head.key(), record.revision()));
+    Ok((current.phase == Phase::Progressing).then_some((current, unchanged)))
 }
 
-async fn fail(context: &DutyContext, head: &Release, message: String) -> Result<(), StoreError> {
-    let details = head.details(&context.store.view().snapshot())?;
+/// Stores the output with a revision that is about to be rolled back.
+async fn keep_output(context: &DutyContext, head: &Release, output: Option<FailureOutput>) -> Result<(), StoreError> {
+    let (Some(output), Some((current, unchanged))) = (output, still_progressing(context, head)?) else { return Ok(()) };
+    let mut details = head.details(&context.store.view().snapshot())?;
+    details.output = Some(output);
+    context.commit(vec![unchanged], vec![current.put_with(&details)]).await?;
+    Ok(())
+}
+
+/// Without `output`, the revision keeps what it has.
+async fn fail(
+    context: &DutyContext,
+    head: &Release,
+    message: String,
+    output: Option<FailureOutput>,
+) -> Result<(), StoreError> {
+    let mut details = head.details(&context.store.view().snapshot())?;
+    details.output = output.or(details.output.take());
     settle(context, head, Phase::Failed, message, &details).await
 }
 
@@ -262,8 +305,8 @@ async fn settle(
     message: String,
     details: &RevisionDetails,
 ) -> Result<(), StoreError> {
-    let Some(unchanged) = still_progressing(context, head)? else { return Ok(()) };
-    let settled = Release { phase, message, ..head.clone() };
+    let Some((current, unchanged)) = still_progressing(context, head)? else { return Ok(()) };
+    let settled = Release { phase, message, ..current };
     if context.commit(vec![unchanged], vec![settled.put_with(details)]).await? {
         let Release { namespace, name, revision, message: reason, .. } = settled;
         info!(%namespace, release = %name, revision, ?phase, %reason, "release finished");
@@ -290,7 +333,7 @@ async fn roll_back(
         Some(Err(error)) => {
             warn!(%namespace, %release, revision, %reason, %error, "rollback of a release refused");
             // If this fails, the revision is still progressing, and the next pass tries again.
-            let _ = fail(&context, &head, format!("{reason}; rollback refused: {error}")).await;
+            let _ = fail(&context, &head, format!("{reason}; rollback refused: {error}"), None).await;
             ("RollbackFailed", format!("Revision {revision} of release {release} was not rolled back: {reason}"))
         }
     };
@@ -357,7 +400,7 @@ mod tests {
         let head = Release { phase: Phase::Progressing, ..Release::default() };
         let details: RevisionDetails = serde_json::from_value(json!({"returnsTo": 2})).unwrap();
         assert!(context.commit(Vec::new(), vec![head.put_with(&details)]).await.unwrap());
-        fail(&context, &head, "timed out".to_owned()).await.unwrap();
+        fail(&context, &head, "timed out".to_owned(), None).await.unwrap();
         let snapshot = context.store.view().snapshot();
         assert_eq!(Release::decode(snapshot.get(&head.key()).unwrap()).unwrap().phase, Phase::Failed);
         assert_eq!(head.details(&snapshot).unwrap().returns_to, Some(2));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::{ApiService, Pipeline, RequestContext};
+use barque_apiserver::{ApiService, NodeProxy, Pipeline, RequestContext};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
 use barque_config::generations::Feature;
@@ -43,6 +43,7 @@ pub fn all(
     certificates: &Certificates,
     tokens: &Arc<ServiceAccountTokens>,
     front_proxy: SharedIdentity,
+    nodes: Arc<dyn NodeProxy>,
 ) -> Result<Vec<Arc<dyn Duty>>, ConfigError> {
     let certificates = certificates.clone();
     let mut options = barque_controllers::Options::new(certificates.current().authority.clone(), heard.liveness);
@@ -94,7 +95,7 @@ pub fn all(
     if let Some(addon) = config.ingress.addon(config.defaults) {
         duties.push(Arc::new(IngressDuty::new(addon, features).strict(config.traefik.is_strict())));
     }
-    duties.push(barque_releases::duty(pipeline));
+    duties.push(Arc::new(barque_releases::Releases::new(Arc::clone(pipeline), Some(nodes))));
     duties.extend(config.images.collects_garbage().then(barque_releases::replaced_jobs_duty));
     duties.push(barque_cluster_settings::undo::duty(store));
     Ok(duties)

@@ -243,7 +243,16 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config.base)?);
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
-    let mut all = duties::all(&config, &store, &pipeline, heard, &certificates, &access.tokens, front_proxy.clone())?;
+    let mut all = duties::all(
+        &config,
+        &store,
+        &pipeline,
+        heard,
+        &certificates,
+        &access.tokens,
+        front_proxy.clone(),
+        node_streams.clone(),
+    )?;
     all.push(agents.duty());
     let volume_backups =
         VolumeBackups::new(config.backups(), store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));

@@ -16,6 +16,7 @@ pub fn details(message: &str) -> RevisionDetails {
         is_unwatched: message.starts_with(UNWATCHED),
         warnings: message.split("; ").filter_map(|part| part.strip_prefix("warning: ")).map(str::to_owned).collect(),
         must_keep_running: Vec::new(),
+        output: None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! `GET /barque/v1/releases/NAMESPACE[/NAME]`: the revisions of releases.
 //!
 //! The route needs no permission of its own. It shows a revision to whoever applied it or may
-//! read all of its objects.
+//! read all of its objects, and the `output` of a failed one only to whoever may also read the Pod's log.
 
 use axum::body::Body;
 use barque_api::{Reason, StatusError};
@@ -38,6 +38,11 @@ impl Api {
                 continue;
             }
             let (mut item, mut details) = (summary(release), release.details(&snapshot)?);
+            if let Some(output) = details.output.take()
+                && self.pipeline.may_read_output(&call.user, &output).await
+            {
+                item["output"] = json!(output);
+            }
             if let Some(hooks) = release.hooks(&snapshot)? {
                 item["hooks"] = json!(hooks.runs);
             }

@@ -454,7 +454,9 @@ fn stage_revision(
         }
         preconditions.extend(stage.base.get(&head.key()).map(|old| Precondition::Revision(head.key(), old.revision())));
         let keeps_message = intent.undoing.is_none() && !is_open(&head);
-        let details = if keeps_message { head.details(&stage.base)? } else { RevisionDetails::default() };
+        let stored = head.details(&stage.base)?;
+        let mut details = if keeps_message { stored.clone() } else { RevisionDetails::default() };
+        details.output = stored.output;
         if let Some(undoing) = &intent.undoing {
             head.phase = Phase::RolledBack;
             head.message.clone_from(&undoing.reason);

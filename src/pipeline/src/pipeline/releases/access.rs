@@ -1,5 +1,7 @@
 //! Who may see or continue a release. It has no permissions of its own: those on its objects count.
 
+use barque_api::failure_output::FailureOutput;
+
 use super::record::{Member, Release};
 use crate::admission::NAMESPACES;
 use crate::auth::{Decision, User};
@@ -14,6 +16,12 @@ impl Pipeline {
         let Ok(target) = self.target("configmaps", &release.namespace, "") else { return false };
         release.objects.iter().any(is_home)
             || self.decide_fully(user, &attributes("create", &target, "")).await == Decision::Allow
+    }
+
+    /// Whether a user may see what a revision has kept of a Pod's log. Having applied the revision is not enough.
+    pub async fn may_read_output(&self, user: &User, output: &FailureOutput) -> bool {
+        let Ok(target) = self.target("pods", &output.namespace, &output.pod) else { return false };
+        self.decide_fully(user, &attributes("get", &target, "log")).await == Decision::Allow
     }
 
     /// Whether a user may do `verb` to every object that a revision applied. Kinds that are no longer

@@ -11,6 +11,7 @@ mod revisions;
 pub(in crate::pipeline) mod serving;
 #[cfg(test)]
 mod serving_tests;
+mod suspects;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use serde_json::Value;
 pub use self::configuration::stale_configuration;
 use self::pods::{Pod, explain};
 pub use self::serving::Unserved;
+pub use self::suspects::{Suspect, suspect};
 
 const DEPLOYMENTS: &str = "deployments.apps";
 const STATEFUL_SETS: &str = "statefulsets.apps";

@@ -388,6 +388,9 @@ mod tests {
             "isRemoval": true, "returnsTo": 2, "isPreexisting": true, "isUnwatched": true, "warnings": ["a"],
         });
         assert_eq!(serde_json::to_value(Detailed::deserialize(&stored).unwrap()).unwrap(), stored);
+        stored["details"]["output"] =
+            json!({"namespace": "n", "pod": "p", "container": "c", "log": "l", "logError": "e", "probe": "h"});
+        assert_eq!(serde_json::to_value(Detailed::deserialize(&stored).unwrap()).unwrap(), stored);
         assert_eq!(Release::deserialize(&stored).unwrap(), Release::default());
     }
 }

@@ -38,6 +38,14 @@ impl Pod {
         Some(Self { record: Arc::clone(record), outline: Outline::of(record)?, status })
     }
 
+    pub fn record(&self) -> &Arc<Record> {
+        &self.record
+    }
+
+    pub fn status(&self) -> &Value {
+        &self.status
+    }
+
     pub fn into_record(self) -> Arc<Record> {
         self.record
     }
@@ -161,6 +169,6 @@ fn termination(container: &Value) -> Option<&Value> {
     container.at(field).given("terminated")
 }
 
-fn exit_code(container: &Value) -> Option<i64> {
+pub(super) fn exit_code(container: &Value) -> Option<i64> {
     termination(container).map(|end| end.int("exitCode").unwrap_or(0))
 }

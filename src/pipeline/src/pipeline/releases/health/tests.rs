@@ -289,3 +289,29 @@ fn only_its_conditions_decide_a_job() {
     scene.set(&["status", "conditions"], json!([{"type": "Complete", "status": "True"}]));
     assert_eq!(scene.after(0), HEALTHY);
 }
+
+#[test]
+fn the_suspect_is_a_new_container_with_a_log() {
+    let find = |scene: &Scene| suspect(&scene.0, &[Arc::clone(scene.0.find(DEPLOYMENTS, "ns", "web").unwrap())]);
+    let unready = json!({"name": "main", "state": {"running": {}}});
+    let restarted = json!({"name": "main", "state": {"running": {}}, "lastState": {"terminated": {"exitCode": 137}}});
+    for (container, previous) in [
+        (crashed(2), Some(true)),
+        (restarted, Some(true)),
+        (ended(3), Some(false)),
+        (ended(0), Some(false)),
+        (unready.clone(), Some(false)),
+        (running(0), None),
+        (blocked("ErrImagePull"), None),
+    ] {
+        let found = find(&Scene::deployment("", SINCE, container.clone()));
+        assert_eq!(found.as_ref().map(|it| (it.pod.uid(), it.previous)), previous.map(|it| ("new", it)), "{container}");
+    }
+
+    let mut scene = Scene::deployment("", SINCE, unready);
+    for (name, pod, container) in [("a", "new", "main"), ("b", "new", "domain"), ("c", "old", "main")] {
+        let about = json!({"uid": pod, "fieldPath": format!("spec.containers{{{container}}}")});
+        scene.put("events", name, "", json!({"reason": "Unhealthy", "message": name, "involvedObject": about}));
+    }
+    assert_eq!(find(&scene).unwrap().probe.as_deref(), Some("a"));
+}
