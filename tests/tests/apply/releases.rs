@@ -20,6 +20,7 @@ async fn a_bad_release_is_undone() {
     suite.case("overtaken", overtaken(&cluster)).await;
     suite.case("probes", probes(&cluster)).await;
     suite.case("early configuration", early_configuration(&cluster)).await;
+    suite.case("failure output", failure_output(&cluster)).await;
     suite.case("failover", failover(&cluster, namespace)).await;
     suite.case("verdicts", verdicts(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("serving", serving(&cluster.client_of(&cluster.leader().await), namespace)).await;
@@ -201,6 +202,37 @@ async fn early_configuration(cluster: &Cluster) {
     assert_values("good").await;
 }
 
+/// Keeps out a failure that says only "exit code 1", and a log that whoever may list Pods can read.
+async fn failure_output(cluster: &Cluster) {
+    let (client, namespace) = (&cluster.client_of(&cluster.leader().await), &cluster.namespace("output").await);
+    let mut crashing = deployment("task", 2, "")["spec"]["template"].take();
+    crashing["spec"]["restartPolicy"] = json!("Never");
+    let (log, pod) = ("  | simulated container main of pod task", object("v1/Pod", "task", crashing));
+    let failure = barque(cluster, namespace, "apply --release app --wait", &[pod]).await.fails();
+    assert!(failure.contains(log), "{failure}");
+    let history = barque(cluster, namespace, "history app --logs", &[]).await.ok();
+    assert!(history.contains(log), "{history}");
+
+    for (name, resource, is_shown) in [("pods", "pods", false), ("logs", "pods/log", true)] {
+        let rules = json!({"rules": [{"apiGroups": [""], "resources": [resource], "verbs": ["get"]}]});
+        let binding = json!({
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": name},
+            "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "guest"}],
+        });
+        let rights = [
+            object("rbac.authorization.k8s.io/v1/Role", name, rules),
+            object("rbac.authorization.k8s.io/v1/RoleBinding", name, binding),
+        ];
+        send(client, &format!("output-{name}"), namespace, &rights).await;
+        for query in ["", "?revision=1"] {
+            let asked = client.request(Method::GET, &format!("/barque/v1/releases/{namespace}/app{query}"));
+            let shown = asked.header("impersonate-user", "guest").send().await.unwrap().expect(200).text();
+            assert!(shown.contains("Failed"), "{shown}");
+            assert_eq!(shown.contains("simulated container"), is_shown, "{shown}");
+        }
+    }
+}
+
 async fn failover(cluster: &Cluster, namespace: &str) {
     let follower = cluster.follower().await;
     let client = &cluster.client_of(&follower);
@@ -236,6 +268,8 @@ async fn failover(cluster: &Cluster, namespace: &str) {
     let (failed, undoing) = (&revisions["items"][1], &revisions["items"][2]);
     assert!(failed["message"].as_str().unwrap().contains("deployment.apps/web"), "{failed:#}");
     assert_eq!(undoing["undoes"], 2, "{undoing:#}");
+    // Just after an election, the node may not be reachable yet. `failure_output` checks the log.
+    assert_eq!(failed["output"]["container"], "main", "{failed:#}");
     let kept = ["persistentvolumeclaim/data: it holds data", "configmap/b: data.value was changed since"];
     assert_eq!(undoing["kept"], json!(kept));
     for (path, pointer, value) in [

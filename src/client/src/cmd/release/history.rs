@@ -25,6 +25,9 @@ pub struct ReleaseHistoryArgs {
     /// Namespace of the release [default: the context's namespace, or NAME].
     #[arg(long, short, value_parser = dns_label)]
     namespace: Option<String>,
+    /// Also print the end of the log that each failed revision has kept. JSON always has it.
+    #[arg(long)]
+    logs: bool,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "text")]
     output: Output,
@@ -42,10 +45,10 @@ pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
     }
     let mut tables = Vec::new();
     if !history.body.items.is_empty() {
-        tables.push(listed(&remote, &history)?);
+        tables.push(listed(&remote, &history, args.logs)?);
     }
     if args.name.is_none() && args.namespace.is_none() {
-        match of_project(&remote).await {
+        match of_project(&remote, args.logs).await {
             Ok(project) => tables.extend(project),
             Err(error) => errln!("Warning: this directory's project is not shown: {}", chain(&error)),
         }
@@ -58,18 +61,34 @@ pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
 }
 
 /// The history of the current directory's project, if that is in a namespace of its own.
-async fn of_project(remote: &Remote) -> Result<Option<String>, ReleaseError> {
+async fn of_project(remote: &Remote, logs: bool) -> Result<Option<String>, ReleaseError> {
     let name = ComposeFiles::find(&[])?.name()?;
     let Some(name) = name.filter(|it| it != remote.namespace() && dns_label(it).is_ok()) else { return Ok(None) };
     match api::history(remote, Some(&name), Some(&name)).await {
         Err(ReleaseError::NoRelease { .. }) => Ok(None),
-        history => Ok(Some(format!("This directory's project, in namespace {name}:\n{}", listed(remote, &history?)?))),
+        history => {
+            Ok(Some(format!("This directory's project, in namespace {name}:\n{}", listed(remote, &history?, logs)?)))
+        }
     }
 }
 
-fn listed(remote: &Remote, history: &Reply<Revisions>) -> Result<String, ReleaseError> {
+fn listed(remote: &Remote, history: &Reply<Revisions>, logs: bool) -> Result<String, ReleaseError> {
     let summaries = Vec::<Summary>::deserialize(&history.json["items"]).map_err(|it| remote.malformed(it))?;
-    Ok(text(&history.body.items, &summaries, World::system().now().as_second()))
+    let mut listing = text(&history.body.items, &summaries, World::system().now().as_second());
+    if logs {
+        listing.push_str(&outputs(&history.body.items, &summaries));
+    }
+    Ok(listing)
+}
+
+fn outputs(revisions: &[Revision], summaries: &[Summary]) -> String {
+    let mut all = String::new();
+    for (revision, summary) in revisions.iter().zip(summaries) {
+        let Some(output) = &summary.output else { continue };
+        let (name, number) = (&revision.id.name, revision.id.revision);
+        all.push_str(&format!("\nRevision {number} of {name}:\n{}\n", output.lines().join("\n")));
+    }
+    if all.is_empty() { "\nNo revision has kept a log that you may read.\n".to_owned() } else { all }
 }
 
 fn text(revisions: &[Revision], summaries: &[Summary], now: i64) -> String {

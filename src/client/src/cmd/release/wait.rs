@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
 use barque_admin::routes::releases::{GetRevision, Phase, Revision, RevisionId};
+use barque_api::failure_output::FailureOutput;
 use barque_api::manifest::RevisionDetails;
 use barque_process::errors::chain;
 use serde::Deserialize as _;
@@ -60,7 +61,7 @@ fn verdict(cluster: &Cluster, decided: Revision, details: &RevisionDetails) -> R
     }
 }
 
-/// Prints each line of progress when it changes, and rides out failures of masters.
+/// Prints each line of progress when it changes, and then any failed container's output. Rides out failures of masters.
 async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, RevisionDetails), ReleaseError> {
     let (mut poll, mut unwatched_since) = (Poll::new(GRACE), None::<Instant>);
     while poll.again().await {
@@ -70,6 +71,10 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
                 let summary = Summary::deserialize(&reply.json).map_err(|error| cluster.remote.malformed(error))?;
                 let (revision, details) = (reply.body, summary.details());
                 if revision.phase != Phase::Progressing {
+                    // Not relayed, which would rewrite the commands in a log.
+                    for line in summary.output.iter().flat_map(FailureOutput::lines) {
+                        cluster.note(line);
+                    }
                     return Ok((revision, details));
                 }
                 let own = revision.policy.timeout_seconds.saturating_add(revision.policy.stable_seconds);

@@ -6,6 +6,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::Remote;
 use barque_admin::routes::Route as _;
 use barque_admin::routes::releases::{GetHooks, GetRevision, Policy, RevisionId};
+use barque_api::failure_output::FailureOutput;
 use barque_api::hooks::{Hooks, Outcome, Run, accompanies};
 use barque_api::legacy;
 use barque_api::manifest::RevisionDetails;
@@ -27,6 +28,8 @@ pub struct Summary {
     pub objects: Vec<Member>,
     /// The cluster's `releases.strict`. Masters up to 0.4.0 do not say.
     pub strict: Option<bool>,
+    /// Of a failed revision, if this user may read the log.
+    pub output: Option<FailureOutput>,
     field_manager: String,
     policy: Policy,
     message: String,
