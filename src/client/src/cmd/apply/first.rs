@@ -14,6 +14,7 @@ use barque_process::err;
 use barque_store::Key;
 use serde_json::{Value, json};
 
+use super::chart_secrets;
 use super::error::ApplyError;
 use super::request::{self, Request, Response};
 use super::sources::{Manifests, is_first_job};
@@ -399,6 +400,7 @@ impl First<'_> {
 
     /// Sends the apply, after all that precedes it. No migration runs for an image that cannot come.
     pub async fn send(&self) -> Result<(Plan, Response), ApplyError> {
+        chart_secrets::warn(self.cluster, self.client(), &self.manifests.objects).await;
         let probes = self.prepull().await?;
         let sent = async {
             let plan = if self.request.dry_run { self.checkable().await? } else { self.run().await? };

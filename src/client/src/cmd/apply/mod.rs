@@ -1,6 +1,7 @@
 //! `barque apply`: manifests and Compose files, in one transaction that is recorded as a release.
 
 mod build;
+mod chart_secrets;
 mod containers;
 mod contexts;
 mod data;
