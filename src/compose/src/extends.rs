@@ -1,11 +1,11 @@
 //! `extends`: a service that starts from another, of its own file or of a second one.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::document::{Document, Reader};
 use crate::merge::merge;
 use crate::node::weight;
-use crate::{Error, Variables, paths};
+use crate::{Error, Variables, keys, paths};
 
 /// Length of a chain of `extends`.
 const MAX_EXTENDS: usize = 32;
@@ -36,6 +36,7 @@ fn extended(
     if depth == MAX_EXTENDS {
         return Err(Error::new(location, "services extend each other in a cycle"));
     }
+    keys::find_unknown(&json!({"services": {name: {"extends": extends}}}), reader.log);
     for (key, _) in extends.as_object().into_iter().flatten() {
         if key != "service" && key != "file" {
             reader.log.warn(&format!("{location}.{key}"), "not carried over");

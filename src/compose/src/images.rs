@@ -17,6 +17,9 @@ use crate::project::{NAME_LABEL, object_name};
 pub const DESCRIPTION: &str = "barque.dev/image";
 /// Annotation of the claim for an image's `VOLUME`: `SERVICE:PATH`. It remains when the project is removed.
 pub const CLAIMED_FOR: &str = "barque.dev/image-volume";
+/// Annotation of a workload: the project's unknown keys at its apply, as a JSON list. Workloads up to 0.5.0 lack it.
+/// They get it with their next image, so that an upgrade alone changes none of them.
+pub const UNKNOWN_KEYS: &str = "barque.dev/unknown-keys";
 /// Ends a Pod that an interrupted command has left.
 const DEADLINE_SECONDS: u64 = 900;
 const MAX_VOLUMES: usize = 32;
@@ -43,6 +46,15 @@ struct Service {
     is_undescribed: bool,
     populate_from: Option<String>,
     pod: Option<RunningPod>,
+    deployed: Option<Deployed>,
+}
+
+/// What a service's newest workload was applied with.
+#[derive(Debug, Clone)]
+struct Deployed {
+    image: Option<String>,
+    /// Its [`UNKNOWN_KEYS`].
+    unknown_keys: Option<Vec<String>>,
 }
 
 /// The oldest Pod of a service.
@@ -88,7 +100,12 @@ impl Images {
             let template = &workload["spec"]["template"]["metadata"];
             let Some(name) = text(&template["labels"][NAME_LABEL]) else { continue };
             let description = workload["metadata"]["annotations"][DESCRIPTION].as_str();
+            let unknown_keys = workload["metadata"]["annotations"][UNKNOWN_KEYS].as_str();
             let service = Service {
+                deployed: Some(Deployed {
+                    image: text(&workload["spec"]["template"]["spec"]["containers"][0]["image"]),
+                    unknown_keys: unknown_keys.and_then(|json| serde_json::from_str(json).ok()),
+                }),
                 image: description.and_then(|json| serde_json::from_str(json).ok()),
                 is_of_earlier_release: description.is_none(),
                 is_scaled: workload["spec"]["replicas"].as_u64().is_some_and(|replicas| replicas > 1),
@@ -219,6 +236,26 @@ impl Images {
     pub(crate) fn would_strand_data(&self, service: &str) -> bool {
         self.is_unsafe_to_restart(service)
             && self.service(service).is_some_and(|it| it.is_undescribed && it.pod.is_some() && !it.is_scaled)
+    }
+
+    fn deployed(&self, service: &str) -> Option<&Deployed> {
+        self.service(service)?.deployed.as_ref()
+    }
+
+    /// Whether the service's workload lacks [`UNKNOWN_KEYS`], and already has this image.
+    pub(crate) fn stays_unrecorded(&self, service: &str, image: Option<&str>) -> bool {
+        self.deployed(service).is_some_and(|it| it.unknown_keys.is_none() && it.image.as_deref() == image)
+    }
+
+    /// Whether the project runs with an unknown key, or is too old to tell. `service` is the one that has the key.
+    pub(crate) fn may_run_with(&self, key: &str, service: Option<&str>) -> bool {
+        let all = || self.services.values().filter_map(|it| it.deployed.as_ref());
+        let is_unrecorded = |deployed: &Deployed| deployed.unknown_keys.is_none();
+        let cannot_tell = match service {
+            Some(service) => self.deployed(service).is_some_and(is_unrecorded),
+            None => all().next().is_some() && all().all(is_unrecorded),
+        };
+        cannot_tell || all().flat_map(|it| it.unknown_keys.iter().flatten()).any(|recorded| recorded == key)
     }
 
     pub(crate) fn has_claim(&self, service: &str, path: &str) -> bool {

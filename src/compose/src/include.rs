@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::node::{Log, Node};
 use crate::private::mark;
-use crate::{Error, Variables, paths};
+use crate::{Error, Variables, keys, paths};
 
 /// The top-level keys that are copied.
 const SECTIONS: [&str; 5] = ["services", "volumes", "networks", "secrets", "configs"];
@@ -26,6 +26,7 @@ impl Include {
     pub fn take_all(document: &mut Value, directory: &str, log: &Log) -> Result<Vec<Self>, Error> {
         let list = document.as_object_mut().and_then(|document| document.remove("include"));
         let document = json!({"include": list});
+        keys::find_unknown(&document, log);
         let list = Node::root(&document, log).get("include");
         let mut includes = Vec::new();
         for item in list.items() {
@@ -57,6 +58,7 @@ impl Include {
             }
             if !SECTIONS.contains(&section.as_str()) {
                 log.warn(&section, format!("not carried over from {file}"));
+                keys::find_unknown(&json!({section: null}), log);
                 continue;
             }
             let Value::Object(definitions) = definitions else {

@@ -4,7 +4,8 @@
 //! The conversion reads an untyped tree that records which keys were used, and
 //! every other key becomes a [`Warning`]. So no key is dropped in silence, not even
 //! one of a later version of the specification. A key whose loss would widen access
-//! or strand data is an error instead, unless the user waives it.
+//! or strand data is an error instead, unless the user waives it. With [`Choices::checks_keys`],
+//! so is a key that the specification does not have.
 //!
 //! Rules: <https://github.com/compose-spec/compose-spec>.
 
@@ -25,6 +26,7 @@ mod include;
 mod ingress;
 mod inputs;
 mod interpolate;
+mod keys;
 mod layout;
 mod load;
 mod merge;
@@ -147,6 +149,11 @@ pub struct Choices {
     /// It takes the data from a Docker that has run the project. A `./directory` may then have files although it has
     /// none here, and a service stays with an absolute path even if it only reads there.
     pub moves_in: bool,
+    /// A key that the specification does not have is an error, unless the project already runs with it.
+    pub checks_keys: bool,
+    /// The [`Images`] are those of the cluster that gets the objects. Workloads then record their unknown keys for
+    /// the next apply.
+    pub records_keys: bool,
 }
 
 /// The result of [`convert_with`].
@@ -305,6 +312,12 @@ pub fn convert_with_choices(
     if choices.uses_recipes {
         // So that their keys count as used.
         recipe::all(&project)?;
+    }
+    if choices.checks_keys {
+        let active: Vec<&str> = project.services()?.iter().map(|(name, _)| *name).collect();
+        log.refuse_unknown(|path, key| {
+            images.may_run_with(path, key.service.as_deref().filter(|service| active.contains(service)))
+        });
     }
     root.get("version").ignore();
     root.report_unused();

@@ -11,7 +11,7 @@ use crate::include::Include;
 use crate::interpolate::Interpolator;
 use crate::merge::merge;
 use crate::node::Log;
-use crate::{Error, Files, Input, Variables, extends, paths};
+use crate::{Error, Files, Input, Variables, extends, keys, paths};
 
 /// The variable that holds the project's name.
 pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
@@ -48,6 +48,7 @@ pub fn load(input: &Input, files: &dyn Files, log: &Log) -> Result<(Value, Varia
     if merged["services"].as_object().is_none_or(Map::is_empty) {
         return Err(Error::new("services", "expected a mapping with at least one service"));
     }
+    keys::find_unknown(&merged, log);
     Ok((merged, variables))
 }
 

@@ -27,6 +27,13 @@ pub fn weight(value: &Value) -> usize {
     own + BYTES_PER_VALUE
 }
 
+/// A key that the specification does not have.
+pub struct UnknownKey {
+    /// The service that has it, if any.
+    pub service: Option<String>,
+    pub nearest: Option<&'static str>,
+}
+
 #[derive(Default)]
 pub struct Log {
     /// In bytes.
@@ -38,6 +45,8 @@ pub struct Log {
     waived: Vec<String>,
     /// Why each of these keys cannot be dropped.
     refusals: RefCell<BTreeMap<String, String>>,
+    /// By their paths.
+    unknown: RefCell<BTreeMap<String, UnknownKey>>,
 }
 
 impl Log {
@@ -73,6 +82,31 @@ impl Log {
             first.message.push_str(&format!("\n{other}"));
         }
         Err(first)
+    }
+
+    pub fn note_unknown(&self, path: String, key: UnknownKey) {
+        self.unknown.borrow_mut().insert(path, key);
+    }
+
+    pub fn unknown_paths(&self) -> Vec<String> {
+        self.unknown.borrow().keys().cloned().collect()
+    }
+
+    /// Refuses the unknown keys, and only warns of those that `is_deployed` accepts.
+    pub fn refuse_unknown(&self, is_deployed: impl Fn(&str, &UnknownKey) -> bool) {
+        // A key without a value is a mistake too.
+        let set = Value::Bool(true);
+        for (path, key) in self.unknown.take() {
+            let hint = key.nearest.map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
+            let why = format!("the Compose specification has no such key{hint}");
+            self.used.borrow_mut().insert(path.clone());
+            let node = Node { value: &set, log: self, path };
+            if is_deployed(&node.path, &key) {
+                node.skip(why);
+            } else {
+                node.refuse(why);
+            }
+        }
     }
 
     pub fn warn(&self, key: &str, message: impl Display) {

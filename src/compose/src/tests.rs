@@ -6,6 +6,7 @@ mod copies;
 mod files;
 mod images;
 mod ingress;
+mod keys;
 mod private;
 mod recipes;
 mod running;

@@ -8,7 +8,7 @@ use barque_api::uniqueness;
 use serde_json::{Map, Value, json};
 
 use crate::confine::{self, Confinement};
-use crate::images::DESCRIPTION;
+use crate::images::{DESCRIPTION, UNKNOWN_KEYS};
 use crate::layout::Layout;
 use crate::names::{self, Names};
 use crate::network::{self, Address, Ports};
@@ -68,6 +68,8 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
     let (mut container, probe_has_variables) =
         container::convert(project, name, service, kind == "Job", &mut storage.inputs)?;
+    let is_recorded =
+        project.choices.records_keys && !project.images.stays_unrecorded(name, container["image"].as_str());
     let mut pod = pod(service)?;
     if let Some(services) = plan.layout.companions(name) {
         pod["affinity"]["podAffinity"] = pod_affinity(project, services);
@@ -157,6 +159,9 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let mut metadata = json!({"annotations": annotations(&deploy.get("labels"))?});
     if !project.images.is_unsafe_to_restart(name) {
         metadata["annotations"][DESCRIPTION] = json!(json!(project.images.image(name)).to_string());
+    }
+    if is_recorded {
+        metadata["annotations"][UNKNOWN_KEYS] = json!(json!(service.log.unknown_paths()).to_string());
     }
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
     project.add(service, &workload, object)?;

@@ -387,6 +387,8 @@ impl Project {
         // Only a claim that is known to be new is filled.
         let (is_known, mut choices) = (options.existing.is_known, self.choices.clone());
         choices.copies_directories &= is_known;
+        // A draft cannot tell which keys the project already runs with.
+        (choices.checks_keys, choices.records_keys) = (true, remote.is_some());
         let mut conversion = convert_with_choices(&self.input, &self.directory, &options, images, &choices)?;
         let is_new = |object: &Value| data::is_claim(object) && self.data.stored(data::name(object)).is_none();
         self.data.volumes = if is_known && (!self.data.is_deployed || conversion.converted.objects.iter().any(is_new)) {
