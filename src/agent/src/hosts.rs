@@ -4,6 +4,10 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use barque_api::compose::HOST_GATEWAY;
+use barque_api::names::dns_subdomain;
+
+use crate::pods::compose::annotation;
 use crate::pods::model::Desired;
 use crate::volumes::pod_dir;
 
@@ -47,20 +51,32 @@ pub async fn prepare(
     ips: &[String],
     domain: &str,
     other_names: &[String],
+    node_ip: &str,
 ) -> std::io::Result<Option<PathBuf>> {
-    let text = if !desired.host_network() {
+    let gateway = gateway_entries(annotation(&desired.pod, HOST_GATEWAY).unwrap_or_default(), node_ip);
+    let mut text = if !desired.host_network() {
         let others = ips.iter().flat_map(|ip| other_names.iter().map(move |name| format!("{ip}\t{name}\n")));
         content(desired, ips, domain) + &others.collect::<String>()
-    } else if desired.spec().host_aliases.as_ref().is_none_or(Vec::is_empty) {
+    } else if gateway.is_empty() && desired.spec().host_aliases.as_ref().is_none_or(Vec::is_empty) {
         return Ok(None);
     } else {
         host_network_content(desired, Path::new(PATH)).await?
     };
+    if !gateway.is_empty() {
+        // The node's own file may lack its last newline.
+        text.push_str(&format!("\n# Entries for the node.\n{gateway}"));
+    }
     let path = pod_dir(data_dir, desired.uid()).join("etc-hosts");
     if let Some(parent) = path.parent() {
         tokio::fs::create_dir_all(parent).await?;
     }
     tokio::task::spawn_blocking(move || overwrite(&path, text.as_bytes()).map(|()| Some(path))).await?
+}
+
+/// The lines for the value of [`HOST_GATEWAY`], which the API does not validate.
+fn gateway_entries(names: &str, node_ip: &str) -> String {
+    let names = names.split(',').filter(|name| dns_subdomain(name).is_empty());
+    names.map(|name| format!("{node_ip}\t{name}\n")).collect::<Vec<_>>().concat()
 }
 
 /// Running containers have this very file mounted, so it is neither replaced nor ever empty.
@@ -124,6 +140,12 @@ mod tests {
     }
 
     #[test]
+    fn only_dns_names_get_the_nodes_address() {
+        assert_eq!(gateway_entries("a.b,c\nd,e", "192.0.2.1"), "192.0.2.1\ta.b\n192.0.2.1\te\n");
+        assert_eq!(gateway_entries("", "192.0.2.1"), "");
+    }
+
+    #[test]
     fn the_file_is_written_only_if_it_differs() {
         let file = tempfile::NamedTempFile::new().unwrap();
         overwrite(file.path(), b"longer text").unwrap();
@@ -144,8 +166,8 @@ mod tests {
         std::fs::write(&file, "10.0.0.5 database").unwrap();
         let text = host_network_content(&pod, &file).await.unwrap();
         assert_eq!(text, format!("{HOST_NETWORK_HEADER}10.0.0.5 database{aliases}"));
-        assert!(prepare(directory.path(), &pod, &[], "cluster.local", &[]).await.unwrap().is_some());
+        assert!(prepare(directory.path(), &pod, &[], "cluster.local", &[], "192.0.2.1").await.unwrap().is_some());
         let plain = desired(json!({"hostNetwork": true, "containers": [], "hostAliases": []}));
-        assert_eq!(prepare(directory.path(), &plain, &[], "cluster.local", &[]).await.unwrap(), None);
+        assert_eq!(prepare(directory.path(), &plain, &[], "cluster.local", &[], "192.0.2.1").await.unwrap(), None);
     }
 }

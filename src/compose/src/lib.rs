@@ -9,6 +9,7 @@
 //!
 //! Rules: <https://github.com/compose-spec/compose-spec>.
 
+mod agent_keys;
 mod binds;
 mod build;
 mod classes;
@@ -152,7 +153,7 @@ pub struct Choices {
     /// A key that the specification does not have is an error, unless the project already runs with it.
     pub checks_keys: bool,
     /// The [`Images`] are those of the cluster that gets the objects. Workloads then record their unknown keys for
-    /// the next apply.
+    /// the next apply, and `init` and `host-gateway` carry over where that restarts nothing unasked.
     pub records_keys: bool,
 }
 

@@ -261,6 +261,9 @@ impl Ports {
     }
 }
 
+/// Stands for the machine's address in `extra_hosts`.
+pub const GATEWAY: &str = "host-gateway";
+
 /// Each name in `extra_hosts`, with its address and its entry.
 pub fn host_entries<'a>(hosts: &Node<'a>) -> Result<Vec<(&'a str, &'a str, Node<'a>)>, Error> {
     let mut pairs = Vec::new();
@@ -280,12 +283,13 @@ pub fn host_entries<'a>(hosts: &Node<'a>) -> Result<Vec<(&'a str, &'a str, Node<
     Ok(pairs.into_iter().map(|(host, address, item)| (host, address.trim_matches(['[', ']']), item)).collect())
 }
 
-/// `extra_hosts` as `hostAliases`.
-pub fn host_aliases(hosts: &Node<'_>) -> Result<Vec<Value>, Error> {
+/// `extra_hosts` as `hostAliases`. A caller that `reads_gateway` accounts for those entries itself.
+pub fn host_aliases(hosts: &Node<'_>, reads_gateway: bool) -> Result<Vec<Value>, Error> {
     let mut names: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
     for (host, address, item) in host_entries(hosts)? {
         match address.parse() {
             Ok(address) => names.entry(address).or_default().push(host),
+            Err(_) if reads_gateway && address == GATEWAY => {}
             Err(_) => item.skip(format!("{address:?} is not an IP address")),
         }
     }

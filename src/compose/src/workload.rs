@@ -17,7 +17,7 @@ use crate::order::{self, DEPENDS_ON};
 use crate::project::{NAME_LABEL, PROJECT_LABEL, Project, checksum, object_name};
 use crate::restart::{self, Restart};
 use crate::storage::Storage;
-use crate::{ARCHITECTURE_LABEL, Error, container, ingress, signal};
+use crate::{ARCHITECTURE_LABEL, Error, agent_keys, container, ingress, signal};
 
 /// Changes with the Secrets and ConfigMaps of a Pod, which restarts it.
 const CHECKSUM_ANNOTATION: &str = "barque.io/compose-checksum";
@@ -68,9 +68,11 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
     let (mut container, probe_has_variables) =
         container::convert(project, name, service, kind == "Job", &mut storage.inputs)?;
-    let is_recorded =
-        project.choices.records_keys && !project.images.stays_unrecorded(name, container["image"].as_str());
-    let mut pod = pod(service)?;
+    let records_keys = project.choices.records_keys;
+    let is_recorded = records_keys
+        && (service.get(agent_keys::MAY_RESTART).flag()? == Some(true)
+            || !project.images.stays_unrecorded(name, container["image"].as_str()));
+    let mut pod = pod(service, records_keys)?;
     if let Some(services) = plan.layout.companions(name) {
         pod["affinity"]["podAffinity"] = pod_affinity(project, services);
     }
@@ -146,6 +148,13 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
         && !(kind == "Job" && has_job(project, name, &spec))
     {
         signal::set(&mut spec, &stop_signal);
+    }
+    let for_agent = if records_keys { agent_keys::annotations(name, service, !is_recorded)? } else { Vec::new() };
+    // They dropped these keys too.
+    if !(kind == "Job" && has_job(project, name, &spec)) {
+        for (key, value) in for_agent {
+            spec["template"]["metadata"]["annotations"][key] = json!(value);
+        }
     }
     let workload = if kind == "Job" { job_name(name, &spec) } else { name.to_owned() };
 
@@ -258,7 +267,7 @@ fn annotations(labels: &Node<'_>) -> Result<Map<String, Value>, Error> {
 }
 
 /// The Pod's spec without containers and volumes.
-fn pod(service: &Node<'_>) -> Result<Value, Error> {
+fn pod(service: &Node<'_>, reads_gateway: bool) -> Result<Value, Error> {
     let mut sysctls = Vec::new();
     for (name, value) in service.get("sysctls").entries()? {
         sysctls.push(json!({"name": name, "value": value.required()?}));
@@ -275,7 +284,7 @@ fn pod(service: &Node<'_>) -> Result<Value, Error> {
         "enableServiceLinks": false,
         "automountServiceAccountToken": false,
         "terminationGracePeriodSeconds": service.get("stop_grace_period").seconds()?.unwrap_or(GRACE_SECONDS),
-        "hostAliases": network::host_aliases(&service.get("extra_hosts"))?,
+        "hostAliases": network::host_aliases(&service.get("extra_hosts"), reads_gateway)?,
         "dnsConfig": {"searches": service.get("dns_search").texts()?},
         "securityContext": {"sysctls": sysctls, "supplementalGroups": groups},
         "affinity": affinity(&service.get("deploy").get("placement").get("constraints"))?,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Label of a node whose agent acts on all that this module names, except [`ONE_OFF`].
+/// Label of a node whose agent acts on all that this module names, except [`ONE_OFF`], [`INIT`] and [`HOST_GATEWAY`].
 pub const NODE_LABEL: &str = "barque.dev/compose-images";
 /// Annotation of a Pod of `barque run`: the container whose streams the agent holds from its start for the first
 /// client that attaches. Also the label of such Pods, and of the nodes whose agent does that.
@@ -16,6 +16,11 @@ pub const INSPECTED: &str = "ImageInspected";
 pub const POPULATE_FROM: &str = "barque.dev/populate-from";
 /// Annotation of a Pod: `$(NAME)` in its probes' commands also stands for variables from Secrets.
 pub const PROBE_VARIABLES: &str = "barque.dev/probe-variables";
+/// Annotation of a Pod: the container that runs under Docker's init. Agents before 0.6.0 ignore it.
+pub const INIT: &str = "barque.dev/init";
+/// Annotation of a Pod: names, separated by commas, that its hosts file gives its node's address. Agents before 0.6.0
+/// ignore it.
+pub const HOST_GATEWAY: &str = "barque.dev/host-gateway";
 /// Annotation of a Service: its aliases in its namespace, separated by commas. With it, even empty, a Service
 /// also resolves while no endpoint is ready, as Compose's health checks need.
 pub const DNS_NAMES: &str = "barque.dev/dns-names";

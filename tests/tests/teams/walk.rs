@@ -20,7 +20,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
     configuration restart-on-change hook-run former-hook shared-paths inputs pinned-images \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces \
-    failed-move import move-cause move-undone serving-since sources unknown-keys";
+    failed-move import move-cause move-undone serving-since sources unknown-keys init host-gateway";
 /// Admission checks these; see [`guarded`].
 const GUARDED: &str = "acme failover publish";
 /// Barque reads these only from objects that a team cannot write, or they are no annotations or labels of objects.

@@ -10,6 +10,7 @@ pub(super) mod security;
 use std::collections::HashMap;
 use std::path::Path;
 
+use barque_api::compose::INIT;
 use barque_api::k8s_openapi::api::core::v1::Container;
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 
@@ -22,6 +23,7 @@ use crate::engine::labels;
 pub use crate::engine::{CPU_PERIOD, Site};
 pub use crate::hosts::hostname;
 use crate::options::DockerOptions;
+use crate::pods::compose::annotation;
 use crate::pods::env::{ConfigError, Environment, secret_variables};
 use crate::pods::expand::expand;
 pub use crate::pods::model::limit;
@@ -110,6 +112,7 @@ pub fn container(
         network_mode: Some(joined.clone()),
         ipc_mode: Some(if spec.host_ipc == Some(true) { "host".to_owned() } else { joined }),
         pid_mode,
+        init: (annotation(&desired.pod, INIT) == Some(container.name.as_str())).then_some(true),
         log_config: Some(log_config(&site.docker)),
         ..HostConfig::default()
     };

@@ -1,5 +1,7 @@
 //! Keys that the specification does not have, and keys that 0.5.0 dropped.
 
+use barque_api::compose::{HOST_GATEWAY, INIT};
+
 use super::{Memory, run, web};
 use crate::{Choices, Converted, Error, Images, Input, Options, convert_with_choices};
 
@@ -51,4 +53,25 @@ fn only_a_key_that_the_project_may_run_with_is_a_warning() {
     assert_eq!(apply(&typo, Some(&old), &[]).unwrap().objects, old.objects);
     apply(&web("volume: [], port: []"), Some(&waived), &[]).unwrap_err();
     apply(&typo, Some(&apply(&web(""), None, &[]).unwrap()), &[]).unwrap_err();
+}
+
+#[test]
+fn init_and_host_gateway_restart_no_service_unasked() {
+    let keys = "init: true, extra_hosts: ['Host.Docker.Internal:host-gateway', 'a=192.0.2.1']";
+    let has_both = |converted: &Converted| {
+        let notes = &converted.template()["metadata"]["annotations"];
+        notes[INIT] == "web" && notes[HOST_GATEWAY] == "host.docker.internal"
+    };
+    let old = run(&[&web(keys)], &[]).unwrap();
+    let held = apply(&web(keys), Some(&old), &[]).unwrap();
+    assert_eq!(held.objects, old.objects);
+    assert_eq!(held.warnings.iter().filter(|it| it.message.contains("x-may-restart")).count(), 2);
+    for (text, live) in [
+        (web(keys), None),
+        (web(keys).replace("image: i", "image: j"), Some(&old)),
+        (web(&format!("{keys}, x-may-restart: true")), Some(&old)),
+    ] {
+        let new = apply(&text, live, &[]).unwrap();
+        assert!(has_both(&new) && has_both(&apply(&web(keys), Some(&new), &[]).unwrap()), "{text}");
+    }
 }

@@ -106,7 +106,8 @@ impl Worker {
         }
         let domain = self.shared.site.read().cluster_domain.clone();
         let names = compose::own_names(&desired.pod, &self.shared.services.borrow());
-        let hosts = match hosts::prepare(&engine.data_dir, desired, &sandbox.ips, &domain, &names).await {
+        let node_ip = self.shared.facts.host_ip.clone();
+        let hosts = match hosts::prepare(&engine.data_dir, desired, &sandbox.ips, &domain, &names, &node_ip).await {
             Ok(path) => path,
             Err(error) => {
                 self.start_failed(desired, &path, name, "CreateContainerError", error.to_string());
