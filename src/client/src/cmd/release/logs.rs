@@ -13,6 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde_json::Value;
 
+use super::api::seconds;
 use super::error::ReleaseError;
 use super::objects::{Release, Scope, list, pod_path, text};
 
@@ -35,9 +36,39 @@ pub struct LogsArgs {
     /// Begin with so many lines of each container [default: all].
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
+    /// Only lines newer than this: a duration such as 10m, or a time such as 2026-01-02T13:00:00Z.
+    #[arg(long, value_name = "WHEN", value_parser = since)]
+    since: Option<Since>,
     /// Print the logs of the containers that ran before a restart.
     #[arg(long, short)]
     previous: bool,
+}
+
+/// The value of `--since`.
+#[derive(Debug, Clone, Copy)]
+enum Since {
+    /// By the node's clock, which also stamps the lines.
+    Seconds(u64),
+    Time(Timestamp),
+}
+
+fn since(text: &str) -> Result<Since, &'static str> {
+    match seconds(text) {
+        Ok(count @ 1..) => Ok(Since::Seconds(count)),
+        _ => text
+            .parse()
+            .map(Since::Time)
+            .map_err(|_| "expected a duration such as 10m, or a time such as 2026-01-02T13:00:00Z"),
+    }
+}
+
+impl Since {
+    fn query(self) -> String {
+        match self {
+            Self::Seconds(count) => format!("&sinceSeconds={count}"),
+            Self::Time(time) => format!("&sinceTime={time}"),
+        }
+    }
 }
 
 /// The log of one run of a container.
@@ -116,7 +147,7 @@ enum Progress {
 async fn follow(args: &LogsArgs, mut pods: Vec<Value>, release: &Release, tail: &str) -> Result<(), ReleaseError> {
     let (mut known, mut streams) = (HashMap::<String, Progress>::new(), FuturesUnordered::new());
     let (remote, mut tail) = (&release.remote, tail);
-    let mut pace = Pace::slow();
+    let (mut pace, since) = (Pace::slow(), args.since.map(Since::query).unwrap_or_default());
     while stdout::failure().is_none() {
         for log in pods.iter().flat_map(|pod| logs_of(pod, false)) {
             let (mut last, warned) = match known.insert(log.id.clone(), Progress::Taken) {
@@ -124,7 +155,8 @@ async fn follow(args: &LogsArgs, mut pods: Vec<Value>, release: &Release, tail: 
                 Some(Progress::Paused(last, warned)) => (last, warned),
                 None => (None, None),
             };
-            let start = last.map_or(tail.to_owned(), |time| format!("&sinceTime={}", time.strftime("%FT%TZ")));
+            let start =
+                last.map_or_else(|| format!("{tail}{since}"), |time| format!("&sinceTime={}", time.strftime("%FT%TZ")));
             streams.push(async move {
                 let outcome = print(remote, &log, &format!("&follow={}{start}", log.is_running), &mut last).await;
                 let error = outcome.err().map(|error| chain(&error));
@@ -175,9 +207,10 @@ pub async fn run(mut args: LogsArgs) -> Result<(), ReleaseError> {
     if args.follow {
         return follow(&args, pods, &release, &tail).await;
     }
+    let query = tail + &args.since.map(Since::query).unwrap_or_default();
     let (logs, mut unread): (Vec<Log>, usize) = (pods.iter().flat_map(|pod| logs_of(pod, args.previous)).collect(), 0);
     for log in &logs {
-        if let Err(error) = print(&release.remote, log, &tail, &mut None).await {
+        if let Err(error) = print(&release.remote, log, &query, &mut None).await {
             errln!("Warning: {}: {}", log.prefix, chain(&error));
             unread += 1;
         }
@@ -186,4 +219,21 @@ pub async fn run(mut args: LogsArgs) -> Result<(), ReleaseError> {
         errln!("No container has {}.", if args.previous { "restarted" } else { "started" });
     }
     if unread == 0 { Ok(()) } else { Err(ReleaseError::Unread(unread)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn since_is_a_duration_or_a_time() {
+        for (text, expected) in [
+            ("1h30m", Some("&sinceSeconds=5400")),
+            ("2026-01-02T13:00:00+01:00", Some("&sinceTime=2026-01-02T12:00:00Z")),
+            ("0s", None),
+            ("yesterday", None),
+        ] {
+            assert_eq!(since(text).ok().map(Since::query).as_deref(), expected, "{text}");
+        }
+    }
 }
