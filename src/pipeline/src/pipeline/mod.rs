@@ -38,6 +38,7 @@ pub mod releases;
 mod requester;
 mod scale;
 mod services;
+mod string_data;
 mod template;
 mod token_use;
 mod unstored;

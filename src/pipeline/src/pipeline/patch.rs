@@ -14,7 +14,9 @@ use serde_json::{Value, json};
 use super::execute::Planned;
 use super::releases::health::configuration::STAMP;
 use super::update::{Ownership, require_version};
-use super::{Door, Notes, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model, shown, stored};
+use super::{
+    Door, Notes, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model, shown, stored, string_data,
+};
 use crate::shape::add_served_keys;
 
 impl Pipeline {
@@ -146,6 +148,9 @@ impl Pipeline {
         };
         let taken = live.and_then(|live| managed::take_over_client_side(live, &context.field_manager));
         let mut new = model::apply(context, row, taken.as_ref().or(live), intent, door, now)?;
+        if let Some(live) = live.filter(|_| &*row.storage == "secrets") {
+            string_data::prune(live, &mut new, &context.field_manager);
+        }
         if let Some((whole, shape)) = with_duplicates.zip(crate::shape::shape(row)) {
             managed::restore_duplicates(&mut new, whole, shape);
             model::check(context, row, &mut new)?;
@@ -162,8 +167,9 @@ impl Pipeline {
 pub(super) enum Manner<'a> {
     /// As the API defines it. `is_named`: the body has the object's name.
     Plain { is_named: bool },
-    /// It takes over from client-side apply, and accepts the same. `with_duplicates` is the whole configuration,
-    /// if its lists had to lose elements. `stamp` is a workload's [`STAMP`].
+    /// It takes over from client-side apply, accepts the same, and removes what has left a Secret's `stringData`.
+    /// `with_duplicates` is the whole configuration, if its lists had to lose elements. `stamp` is a workload's
+    /// [`STAMP`].
     LikeKubectl { with_duplicates: Option<&'a Object>, stamp: Option<i64> },
 }
 

@@ -345,3 +345,19 @@ async fn changed_configuration_restarts_its_readers_within_the_revision() {
     assert!(third != first && third != second);
     assert_eq!(applied(5, Some("false")).await, third);
 }
+
+#[tokio::test]
+async fn a_key_that_leaves_string_data_leaves_the_secret() {
+    let cluster = start().await;
+    let secret = |texts: Value| {
+        vec![json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": texts})]
+    };
+    let data = || cluster.find("secrets", "default", "s").unwrap()["data"].clone();
+    apply(&cluster, "shop", secret(json!({"kept": "a", "gone": "a", "edited": "a"})), false).await.unwrap();
+    let edit = json!({"data": {"edited": "Yg==", "added": "Yg=="}});
+    cluster.merge("secrets", "s", Door::Main, edit).await.unwrap();
+    apply(&cluster, "shop", secret(json!({"kept": "a"})), false).await.unwrap();
+    assert_eq!(data(), json!({"kept": "YQ==", "edited": "Yg==", "added": "Yg=="}));
+    roll_back(&cluster, "shop", 1).await.unwrap();
+    assert_eq!(data()["gone"], "YQ==");
+}

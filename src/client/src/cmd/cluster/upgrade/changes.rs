@@ -589,6 +589,14 @@ pub const CHANGES: &[Change] = &[
         remedy: Sentence::new("`{}` names the programs that share a port with a Service", &["barque cluster status"]),
     },
     Change {
+        code: "RemovedSecretKeys",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text("A key that you remove from a Secret's stringData leaves the Secret at the next apply."),
+        remedy: Sentence::text("keep every key that is still in use in your files"),
+    },
+    Change {
         code: "EmptySuccessors",
         from: UP_TO_0_5,
         when: |_| true,
