@@ -8,7 +8,10 @@ use std::sync::Arc;
 use barque_node::allowed_masters::AllowedMasters;
 use barque_node::probes::MasterProbes;
 use barque_proto::v1::agent_streams_server::{AgentStreams, AgentStreamsServer};
-use barque_proto::v1::{ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput, exec_input, port_input};
+use barque_proto::v1::agent_user_exec_server::{AgentUserExec, AgentUserExecServer};
+use barque_proto::v1::{
+    ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput, UserExecInput, exec_input, port_input,
+};
 use futures::{Stream, StreamExt as _};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -57,7 +60,9 @@ pub async fn serve(
     let endpoints = Endpoints { access, runtime: Arc::clone(&runtime) };
     let routes = Arc::clone(&runtime).add_services(routes, Arc::clone(&allowed));
     let service = Streams { allowed, runtime, nodes: nodes.into_iter().collect(), single, shutdown: shutdown.clone() };
-    let grpc = routes.add_service(AgentStreamsServer::new(service)).prepare();
+    let service = Arc::new(service);
+    let routes = routes.add_service(AgentUserExecServer::from_arc(Arc::clone(&service)));
+    let grpc = routes.add_service(AgentStreamsServer::from_arc(service)).prepare();
     Server { grpc, endpoints, shutdown }.run(incoming::incoming(listener, tls.clone())).await;
     Ok(())
 }
@@ -77,6 +82,25 @@ impl Streams {
         } else {
             Err(Status::not_found(format!("node \"{name}\" is not served by this agent")))
         }
+    }
+}
+
+#[tonic::async_trait]
+impl AgentUserExec for Streams {
+    type ExecStream = ExecOutputs;
+
+    async fn exec(&self, request: Request<Streaming<UserExecInput>>) -> Result<Response<ExecOutputs>, Status> {
+        let master = self.allowed.admit(&request)?;
+        let mut input = request.into_inner();
+        let first = input.message().await?.unwrap_or_default();
+        let start = match first.input.and_then(|input| input.kind) {
+            Some(exec_input::Kind::Start(start)) if !start.attach && !first.user.is_empty() => start,
+            _ => return Err(Status::invalid_argument("the first message must specify the user and the command")),
+        };
+        self.check_node(&start.node_name)?;
+        let input = self.while_allowed(master, input.map(|read| read.map(|it| it.input.unwrap_or_default())));
+        let output = Arc::clone(&self.runtime).exec_as(first.user, start, input).await?;
+        Ok(Response::new(self.while_allowed(master, output)))
     }
 }
 

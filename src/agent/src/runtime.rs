@@ -129,6 +129,17 @@ pub trait PodRuntime: Send + Sync + 'static {
         Err(tonic::Status::unimplemented("this node does not run commands in containers"))
     }
 
+    /// Starts a process as `USER` or `USER:GROUP`, whom a master has admitted.
+    async fn exec_as(
+        self: Arc<Self>,
+        user: String,
+        start: ExecStart,
+        input: ExecInputs,
+    ) -> Result<ExecOutputs, tonic::Status> {
+        drop((user, start, input));
+        Err(tonic::Status::unimplemented("this node does not run commands as another user"))
+    }
+
     /// Connects to a port of a Pod.
     async fn port_forward(self: Arc<Self>, start: PortStart, input: PortInputs) -> Result<LogStream, tonic::Status> {
         drop((start, input));

@@ -11,6 +11,7 @@ pub mod cron;
 #[cfg(test)]
 mod decoders_tests;
 pub mod discovery;
+pub mod exec_user;
 pub mod failure_output;
 pub mod fencing;
 pub mod hooks;

@@ -15,10 +15,11 @@ use barque_apiserver::{
 use barque_pki::certificates::Certificates;
 use barque_process::errors::chain;
 use barque_proto::v1::agent_streams_client::AgentStreamsClient;
+use barque_proto::v1::agent_user_exec_client::AgentUserExecClient;
 use barque_proto::v1::probes_client::ProbesClient;
 use barque_proto::v1::{
-    ExecInput, ExecOutput, ExecStart, LogsRequest, PortInput, PortStart, ProbeRequest, TerminalSize, exec_input,
-    exec_output, port_input,
+    ExecInput, ExecOutput, ExecStart, LogsRequest, PortInput, PortStart, ProbeRequest, TerminalSize, UserExecInput,
+    exec_input, exec_output, port_input,
 };
 use barque_sessions::CallbackService;
 use barque_store::Store;
@@ -136,9 +137,19 @@ impl NodeStreams {
         Ok(chunks.boxed())
     }
 
-    async fn start(&self, node: String, request: ExecRequest, input: ToProcess) -> Result<FromProcess, StatusError> {
-        let mut agent = self.agent(&node).await?;
-        let what = if request.command.is_some() { "exec" } else { "attach" };
+    async fn start(
+        &self,
+        node: String,
+        user: Option<String>,
+        request: ExecRequest,
+        input: ToProcess,
+    ) -> Result<FromProcess, StatusError> {
+        let channel = self.channel(&node).await?;
+        let what = match (&user, &request.command) {
+            (Some(_), _) => "exec as another user",
+            (None, Some(_)) => "exec",
+            (None, None) => "attach",
+        };
         let start = ExecStart {
             node_name: node.clone(),
             namespace: request.namespace,
@@ -164,7 +175,17 @@ impl NodeStreams {
             ExecInput { kind: Some(kind) }
         });
         let messages = futures::stream::once(std::future::ready(first)).chain(rest);
-        let answer = agent.exec(messages).await.map_err(|status| refused(&node, what, &status))?;
+        let answer = if let Some(mut user) = user {
+            let messages = messages.map(move |input: ExecInput| {
+                let mut message = UserExecInput::default();
+                (message.user, message.input) = (std::mem::take(&mut user), Some(input));
+                message
+            });
+            AgentUserExecClient::new(channel).exec(messages).await
+        } else {
+            AgentStreamsClient::new(channel).exec(messages).await
+        };
+        let answer = answer.map_err(|status| refused(&node, what, &status))?;
         let output = answer.into_inner().filter_map(move |message| {
             let item = match message {
                 Ok(ExecOutput { kind: Some(exec_output::Kind::Stdout(bytes)) }) => {
@@ -288,7 +309,17 @@ impl NodeProxy for NodeStreams {
         request: ExecRequest,
         input: ToProcess,
     ) -> BoxFuture<'_, Result<FromProcess, StatusError>> {
-        self.start(node.to_owned(), request, input).boxed()
+        self.start(node.to_owned(), None, request, input).boxed()
+    }
+
+    fn exec_as(
+        &self,
+        node: &str,
+        user: String,
+        request: ExecRequest,
+        input: ToProcess,
+    ) -> BoxFuture<'_, Result<FromProcess, StatusError>> {
+        self.start(node.to_owned(), Some(user), request, input).boxed()
     }
 
     fn port_forward(

@@ -60,6 +60,7 @@ async fn one_off_containers(hosts: &Hosts, outside: &str) {
 }
 
 async fn terminals(hosts: &Hosts) {
+    assert_eq!(in_project(hosts, "$B exec -T -u 1234 one id -u </dev/null").await.ok(), "1234\n");
     for command in ["exec", "run"] {
         in_project(hosts, &format!("python3 ../../../tools/terminal.py $B {command} -it one sh")).await.ok();
     }

@@ -624,7 +624,16 @@ impl PodRuntime for DockerRuntime {
         {
             return Ok(streams::attach(self.shared.engine.clone(), id, attached, input));
         }
-        streams::exec(&self.shared.engine, start, input).await
+        streams::exec(&self.shared.engine, None, start, input).await
+    }
+
+    async fn exec_as(
+        self: Arc<Self>,
+        user: String,
+        start: ExecStart,
+        input: ExecInputs,
+    ) -> Result<ExecOutputs, tonic::Status> {
+        streams::exec(&self.shared.engine, Some(user), start, input).await
     }
 
     async fn port_forward(self: Arc<Self>, start: PortStart, input: PortInputs) -> Result<LogStream, tonic::Status> {

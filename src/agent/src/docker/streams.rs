@@ -108,7 +108,12 @@ impl Terminal {
 }
 
 /// Starts a process, or attaches; see [`crate::runtime::PodRuntime::exec`].
-pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Result<ExecOutputs, Status> {
+pub async fn exec(
+    engine: &Engine,
+    user: Option<String>,
+    start: ExecStart,
+    input: ExecInputs,
+) -> Result<ExecOutputs, Status> {
     let seen = engine.observe(&start.uid, &Observed::default()).await.map_err(failed)?;
     let running = seen.of(&start.container).into_iter().find(|record| matches!(record.state, RunState::Running { .. }));
     let Some(record) = running else {
@@ -134,6 +139,7 @@ pub async fn exec(engine: &Engine, start: ExecStart, input: ExecInputs) -> Resul
             attach_stderr: Some(start.stderr),
             tty: Some(start.tty),
             cmd: Some(start.command),
+            user,
             ..CreateExecOptions::default()
         };
         let exec = engine.docker.create_exec(&id, options).await.map_err(failed)?.id;

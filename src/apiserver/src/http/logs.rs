@@ -71,6 +71,18 @@ pub trait NodeProxy: Send + Sync + 'static {
         Box::pin(futures::future::ready(Err(error)))
     }
 
+    /// Starts a process as `USER` or `USER:GROUP`, whom the caller has admitted.
+    fn exec_as(
+        &self,
+        node: &str,
+        user: String,
+        request: ExecRequest,
+        input: ToProcess,
+    ) -> BoxFuture<'_, Result<FromProcess, StatusError>> {
+        drop((user, request, input));
+        Box::pin(futures::future::ready(Err(not_offered(node, "exec as another user"))))
+    }
+
     /// The body of one of an agent's kubelet endpoints; `None` if it does not serve the path.
     fn page(&self, node: &str, path: &str) -> BoxFuture<'_, Result<Option<String>, StatusError>> {
         let _ = (node, path);

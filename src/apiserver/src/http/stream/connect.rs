@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use barque_api::{Object, Reason, StatusError};
+use barque_api::{Object, Reason, StatusError, exec_user};
 use http::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -82,8 +82,17 @@ impl Api {
         let query = Query::of(&parts.uri)?;
         let what = path.subresource.as_str();
         let options = options(what, &query)?;
+        let run_as = options.text(&[exec_user::USER]).to_owned();
+        if !run_as.is_empty() {
+            // Whoever creates Pods chooses their users anyway. The right to `exec` alone never included that.
+            let (verb, subresource, name) = ("create".to_owned(), String::new(), String::new());
+            self.require(user, &Attributes { verb, subresource, name, ..asked.clone() }).await?;
+        }
         let Heard { object: options, warnings, annotations } =
             self.pipeline.admit_connection(&context, &target, what, &options).await?;
+        if options.text(&[exec_user::USER]) != run_as {
+            return Err(StatusError::new(Reason::Forbidden, "an admission webhook has changed the command's user"));
+        }
         let answer = self.begin_stream(what, parts, upgrade, offered, pod, &options).await;
         let mut response = answer.map_err(|error| error.after_warnings(&warnings))?;
         note(&mut response, &warnings, &annotations);
@@ -165,8 +174,20 @@ impl Api {
         if request.command.as_ref().is_some_and(Vec::is_empty) {
             return Err(StatusError::bad_request("you must specify a command to execute"));
         }
-        Ok(Job::Exec(exec::Job { proxy, node, request }))
+        let user = Some(options.text(&[exec_user::USER])).filter(|user| !user.is_empty());
+        if user.is_some_and(|user| !exec_user::is_non_root(user)) && forbids_root(pod, &request.container) {
+            let why = "the container has runAsNonRoot, so the user must be a numeric id other than 0";
+            return Err(StatusError::new(Reason::Forbidden, why));
+        }
+        Ok(Job::Exec(exec::Job { proxy, node, request, user: user.map(str::to_owned) }))
     }
+}
+
+fn forbids_root(pod: &Object, container: &str) -> bool {
+    let lists = ["containers", "initContainers", "ephemeralContainers"];
+    let mut all = lists.into_iter().filter_map(|list| pod.get(&["spec", list])?.as_array()).flatten();
+    let own = all.find(|it| it["name"] == container).and_then(|it| it["securityContext"]["runAsNonRoot"].as_bool());
+    own.or_else(|| pod.get(&["spec", "securityContext", "runAsNonRoot"])?.as_bool()) == Some(true)
 }
 
 /// The options of the connection as an object, which admission sees.
@@ -196,6 +217,15 @@ fn options(what: &str, query: &Query) -> Result<Object, StatusError> {
     }
     if is_exec {
         object["command"] = json!(query.all("command").collect::<Vec<_>>());
+    }
+    // Kubernetes ignores a `user` beside `command`.
+    if is_exec && query.all(exec_user::COMMAND).next().is_some() {
+        let user = query.text(exec_user::USER);
+        if !exec_user::is_valid(user) {
+            return Err(StatusError::bad_request(format!("invalid user {user:?}: expected USER or USER:GROUP")));
+        }
+        object[exec_user::USER] = json!(user);
+        object["command"] = json!(query.all(exec_user::COMMAND).collect::<Vec<_>>());
     }
     Ok(Object::from_value(object).unwrap_or_default())
 }

@@ -37,6 +37,8 @@ pub(super) struct Job {
     pub proxy: Arc<dyn NodeProxy>,
     pub node: String,
     pub request: ExecRequest,
+    /// In place of the container's.
+    pub user: Option<String>,
 }
 
 /// The client's end of a process's input. Dropping it ends the input.
@@ -85,7 +87,11 @@ impl Process {
         Fut: Future<Output = ()>,
     {
         let Self { job, input, detached } = self;
-        let mut stream = match job.proxy.exec(&job.node, job.request, input).await {
+        let started = match job.user {
+            Some(user) => job.proxy.exec_as(&job.node, user, job.request, input),
+            None => job.proxy.exec(&job.node, job.request, input),
+        };
+        let mut stream = match started.await {
             Ok(stream) => stream,
             Err(error) => return Some(Err(error)),
         };

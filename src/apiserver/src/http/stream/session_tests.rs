@@ -82,7 +82,7 @@ impl NodeProxy for Echo {
 
 fn exec_job(agent: &Arc<Echo>) -> exec::Job {
     let request = ExecRequest { stdin: true, stdout: true, stderr: true, ..ExecRequest::default() };
-    exec::Job { proxy: Arc::clone(agent) as _, node: "n".to_owned(), request }
+    exec::Job { proxy: Arc::clone(agent) as _, node: "n".to_owned(), request, user: None }
 }
 
 /// Reads all that the server writes until it closes.
@@ -398,7 +398,7 @@ const PROTOCOLS: [Protocol; 6] = [
 async fn upload(protocol: Protocol, size: usize, agent: &Arc<Sink>) -> (DuplexStream, tokio::task::JoinHandle<()>) {
     let (mut client, server) = tokio::io::duplex(1 << 16);
     let request = ExecRequest { stdin: true, ..ExecRequest::default() };
-    let command = exec::Job { proxy: Arc::clone(agent) as _, node: "n".to_owned(), request };
+    let command = exec::Job { proxy: Arc::clone(agent) as _, node: "n".to_owned(), request, user: None };
     let port = portforward::Job { proxy: Arc::clone(agent) as _, ..port_job() };
     let channels = Channels { version: 4, base64: matches!(protocol, Protocol::ExecBase64) };
     let message = |opcode: u8, payload: &[u8]| [masked(true, opcode, payload), masked(true, 8, b"")].concat();

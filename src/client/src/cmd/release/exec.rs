@@ -4,6 +4,7 @@ use std::error::Error;
 
 use barque_process::errln;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
 
 use super::objects::{Release, Scope, list, text};
@@ -21,6 +22,9 @@ pub struct ExecArgs {
     /// The container [default: the first].
     #[arg(long, short)]
     container: Option<String>,
+    /// Run as this user, by name or id [default: the container's].
+    #[arg(long, short, value_name = "USER[:GROUP]", value_parser = NonEmptyStringValueParser::new())]
+    user: Option<String>,
     #[command(flatten)]
     streams: StreamArgs,
     /// The command and its arguments. Without WORKLOAD, the -- may be left out.
@@ -47,7 +51,7 @@ pub async fn run(args: ExecArgs) -> Result<(), Box<dyn Error>> {
     }
     let container = args.container.as_deref().unwrap_or(text(pod, "/spec/containers/0/name"));
     let streams = args.streams.resolve(args.workload.is_none());
-    let session = streams.connect(&release.remote, pod, container, &args.command);
+    let session = streams.connect(&release.remote, pod, container, args.user.as_deref(), &args.command);
     let code = if streams.tty {
         let interrupted = interruption()?;
         tokio::select! {

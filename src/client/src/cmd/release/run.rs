@@ -165,7 +165,7 @@ async fn follow(
         Err(error @ RunError::Call(_)) => return Err(detached(error)),
         started => started?,
     }
-    match streams.connect(remote, pod, text(pod, "/metadata/annotations/barque.dev~1one-off"), &[]).await {
+    match streams.connect(remote, pod, text(pod, "/metadata/annotations/barque.dev~1one-off"), None, &[]).await {
         Ok(_) => match wait(remote, pod, timeout, |code| code).await {
             Err(RunError::Stopped) => Err(RunError::Stopped),
             ended => ended.map_err(detached),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_admin::remote::Remote;
 use barque_admin::transport::TransportError;
+use barque_api::exec_user;
 use barque_process::errln;
 use clap::Args;
 use futures::{SinkExt as _, StreamExt as _};
@@ -130,12 +131,15 @@ impl Streams {
         remote: &Remote,
         pod: &Value,
         container: &str,
+        user: Option<&str>,
         command: &[String],
     ) -> Result<u8, StreamError> {
         let Self { stdin, tty } = self;
         let mut query =
             url::form_urlencoded::Serializer::new(format!("stdout=true&stderr={}&stdin={stdin}&tty={tty}", !tty));
-        query.append_pair("container", container).extend_pairs(command.iter().map(|word| ("command", word)));
+        let parameter = if user.is_some() { exec_user::COMMAND } else { "command" };
+        query.append_pair("container", container).extend_pairs(command.iter().map(|word| (parameter, word)));
+        query.extend_pairs(user.map(|user| (exec_user::USER, user)));
         let server = remote.responder().trim_end_matches('/');
         let action = if command.is_empty() { "attach" } else { "exec" };
         let request = http::Request::get(format!("{server}{}/{action}?{}", pod_path(pod), query.finish()))
@@ -148,7 +152,11 @@ impl Streams {
         if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status();
             let status: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
-            return Err(StreamError::Refused(status["message"].as_str().map_or(code.to_string(), str::to_owned)));
+            let mut message = status["message"].as_str().map_or(code.to_string(), str::to_owned);
+            if user.is_some() && code == http::StatusCode::BAD_REQUEST {
+                message.push_str(" (note that --user needs masters of 0.6.0 or later)");
+            }
+            return Err(StreamError::Refused(message));
         }
         self.copy(WebSocketStream::from_raw_socket(response.upgrade().await?, Role::Client, None).await).await
     }

@@ -13,7 +13,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use barque_api::validation::Fields as _;
-use barque_api::{Object, StatusError};
+use barque_api::{Object, StatusError, exec_user};
 use barque_teams::advice::Advice;
 use serde_json::Value;
 
@@ -179,6 +179,23 @@ impl PodSecurity {
         }
     }
 
+    /// Judges the user of an `exec`, whom no field of the Pod shows.
+    fn exec(&self, request: &AdmissionRequest<'_>, options: &Object) -> Result<(), StatusError> {
+        let user = options.text(&[exec_user::USER]);
+        if user.is_empty() || exec_user::is_non_root(user) || self.exemption(request).is_some() {
+            return Ok(());
+        }
+        let Some(namespace) = request.snapshot.find(NAMESPACES, "", &request.target.namespace) else {
+            return Err(StatusError::internal(format!("failed to lookup namespace {}", request.target.namespace)));
+        };
+        let level = self.policy(namespace.object()).0.enforce;
+        if level.level < Level::Restricted {
+            return Ok(());
+        }
+        let why = format!("violates PodSecurity {:?}: the user must be a numeric id other than 0", level.to_string());
+        Err(super::forbidden(request, options, why))
+    }
+
     /// Judges a Pod (`enforced`) or a template.
     fn judge(
         &self,
@@ -250,7 +267,7 @@ impl Admission for PodSecurity {
     fn handles(&self, request: &AdmissionRequest<'_>) -> bool {
         let storage = &*request.target.resource.storage;
         if storage == PODS {
-            return request.operation.is_write() && !IGNORED.contains(&request.subresource);
+            return is_exec(request) || (request.operation.is_write() && !IGNORED.contains(&request.subresource));
         }
         (storage == NAMESPACES || template_of(storage).is_some()) && is_written(request, storage)
     }
@@ -260,6 +277,10 @@ impl Admission for PodSecurity {
         let storage = &*request.target.resource.storage;
         if storage == NAMESPACES {
             self.namespace(request, object)?;
+            return admitted;
+        }
+        if is_exec(request) {
+            self.exec(request, object)?;
             return admitted;
         }
         if let Some(why) = self.exemption(request) {
@@ -276,6 +297,10 @@ impl Admission for PodSecurity {
         }
         admitted
     }
+}
+
+fn is_exec(request: &AdmissionRequest<'_>) -> bool {
+    request.operation == Operation::Connect && request.subresource == "exec"
 }
 
 /// Whether an update of a Pod can have changed what it may do.

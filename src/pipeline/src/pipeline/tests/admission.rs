@@ -603,3 +603,23 @@ async fn a_missing_namespace_is_told_before_a_missing_pod() {
         assert_eq!(answer.expect_err("missing").message, "namespaces \"lost\" not found");
     }
 }
+
+#[tokio::test]
+async fn a_command_does_not_run_as_root_where_pods_may_not() {
+    let cluster = Cluster::start().await;
+    cluster.create("pods", pod("p")).await.expect("created");
+    let (context, target) = (Cluster::context(), cluster.target("pods", "default", "p"));
+    for (level, user, is_admitted) in [
+        ("baseline", "root", true),
+        ("restricted", "root", false),
+        ("restricted", "0:1000", false),
+        ("restricted", "1000", true),
+        ("restricted", "", true),
+    ] {
+        let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
+        cluster.merge("namespaces", "default", Door::Main, labels).await.expect("labelled");
+        let options = Object::from_value(json!({"kind": "PodExecOptions", "user": user})).expect("an object");
+        let heard = cluster.pipeline.admit_connection(&context, &target, "exec", &options).await;
+        assert_eq!(heard.is_ok(), is_admitted, "{level} {user}");
+    }
+}
