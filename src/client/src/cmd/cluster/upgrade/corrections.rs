@@ -23,6 +23,9 @@ const CORRECTIONS: &[(&str, &str)] = &[
         "InstallChecks",
         "an install succeeded although firewalld cut its Pods off, or although --wireguard encrypted nothing",
     ),
+    ("StoppedComposeJobs", "a Job that was stopped and exited with 0 was Complete, and its dependents started"),
+    ("StoppedDependencies", "a service that was scaled to 0 counted as healthy"),
+    ("RemovedSecretKeys", "a key that was removed from a Secret's stringData stayed in the Secret, and in use"),
     ("PortsOfOtherPrograms", "a load balancer or host port took the traffic of a program that served that port"),
     ("EmptySuccessors", "a restore of a recreated claim took the backup of its empty volume, and reported success"),
     (
