@@ -11,7 +11,7 @@ fn apply(text: &str, live: Option<&Converted>, waived: &[&str]) -> Result<Conver
     let options = Options { waived: waived.iter().map(|key| (*key).to_owned()).collect(), ..Options::default() };
     let images = live.map_or_else(Images::default, |live| Images::of(&live.objects, &[], &[]));
     let choices = Choices { checks_keys: true, records_keys: true, ..Choices::default() };
-    let files = Memory(&[("other.yaml", "{services: {db: {image: i}}, volume: {a: }}")]);
+    let files = Memory(&[("./other.yaml", "{services: {db: {image: i}}, volume: {a: }}")]);
     Ok(convert_with_choices(&input, &files, &options, &images, &choices)?.converted)
 }
 
