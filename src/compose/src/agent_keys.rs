@@ -17,7 +17,7 @@ pub const MAY_RESTART: &str = "x-may-restart";
 pub fn annotations(name: &str, service: &Node<'_>, is_held: bool) -> Result<Vec<(&'static str, String)>, Error> {
     let held = format!(
         "it would restart the service, so it waits for the next image; to restart now, add `{MAY_RESTART}: true` to \
-         the service"
+         the service. A finished Job does not run again for it"
     );
     let (mut found, mut hosts) = (Vec::new(), Vec::new());
     let init = service.get("init");

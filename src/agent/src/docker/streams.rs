@@ -142,7 +142,13 @@ pub async fn exec(
             user,
             ..CreateExecOptions::default()
         };
-        let exec = engine.docker.create_exec(&id, options).await.map_err(failed)?.id;
+        let exec = match engine.docker.create_exec(&id, options).await {
+            // Docker looks the user up here.
+            Err(bollard::errors::Error::DockerResponseServerError { status_code: 400, message }) => {
+                return Err(Status::invalid_argument(message));
+            }
+            created => created.map_err(failed)?.id,
+        };
         // The process keeps its terminal, but its output is framed.
         // bollard misreads raw output that starts with byte 0, 1 or 2.
         let options = StartExecOptions { tty: false, ..StartExecOptions::default() };

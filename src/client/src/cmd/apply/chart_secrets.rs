@@ -14,7 +14,8 @@ use crate::cmd::release::hooks::client::Client;
 use crate::cmd::release::hooks::inputs::{claims, id, named};
 
 const ADVICE: &str = "If the chart generates these values, the data may still need the old ones. \
-                      To keep them, render the chart with --dry-run=server --take-ownership";
+                      A rollback of this revision brings them back. After that, and to keep them, render the \
+                      chart with --dry-run=server --take-ownership";
 
 /// Names keys, never values.
 pub async fn warn(cluster: &Cluster, client: Client<'_>, objects: &[Value]) {

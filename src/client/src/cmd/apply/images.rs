@@ -55,7 +55,7 @@ pub async fn inspect(
             }
             Outcome::Unschedulable(why) => {
                 images.learn_nothing(inspection);
-                format!("no node with a current agent is available ({why})")
+                format!("no node is available ({why})")
             }
             Outcome::Untried(why) | Outcome::Refused(why) => {
                 images.learn_nothing(inspection);

@@ -53,7 +53,8 @@ enum Since {
 }
 
 fn since(text: &str) -> Result<Since, &'static str> {
-    match seconds(text) {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
+    match days.map_or_else(|| seconds(text), |days| Ok(u64::from(days) * 86_400)) {
         Ok(count @ 1..) => Ok(Since::Seconds(count)),
         _ => text
             .parse()
@@ -230,6 +231,7 @@ mod tests {
         for (text, expected) in [
             ("1h30m", Some("&sinceSeconds=5400")),
             ("2026-01-02T13:00:00+01:00", Some("&sinceTime=2026-01-02T12:00:00Z")),
+            ("2d", Some("&sinceSeconds=172800")),
             ("0s", None),
             ("yesterday", None),
         ] {
