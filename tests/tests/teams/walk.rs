@@ -20,14 +20,14 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
     configuration restart-on-change hook-run former-hook shared-paths inputs pinned-images \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces \
-    failed-move import move-cause move-undone serving-since sources unknown-keys init host-gateway";
+    failed-move import move-cause move-undone serving-since sources unknown-keys init host-gateway copied dump-trial";
 /// Admission checks these; see [`guarded`].
-const GUARDED: &str = "acme failover publish";
+const GUARDED: &str = "acme failover loopback-ports publish";
 /// Barque reads these only from objects that a team cannot write, or they are no annotations or labels of objects.
 const OUT_OF_REACH: &str = "access acme-hosts acme-namespace acme-state agent-labels attached backoff backup- cluster \
     compose-images container delete-on dial-out enforce-size epoch from-setting grace-seconds hosts image-id lingers \
     load-balancer LoadBalancer machine masters max-hosts max-old-backups move named-users namespace nfs nfs-data \
-    ca-hash rbd rbd-claim rbd-epoch rbd-fsid rbd-image rbd-image-id secret-variables \
+    current-copy memory-cgroup ca-hash rbd rbd-claim rbd-epoch rbd-fsid rbd-image rbd-image-id secret-variables \
     nfs-volumes node node-local node-local-data pod PortInUse probe-variables proof restore sandbox spec-hash start-time \
     storage loading max-image-bytes namespaces team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
 /// The role with `get` on the URL `*`, and on all resources.
@@ -104,10 +104,12 @@ fn guarded() -> Vec<(String, Value)> {
         ),
     ];
     let published = json!({"name": "s", "annotations": {"barque.dev/publish": "other.test"}});
+    let at_loopback = json!({"name": "s", "annotations": {"barque.dev/loopback-ports": "127.0.0.1:5432"}});
     let certified = json!({"name": "i", "annotations": {"barque.dev/acme": "dns-01"}});
     let tls = json!({"rules": [{"host": "own.test"}], "tls": [{"hosts": ["other.test"], "secretName": "s"}]});
     let mut all = vec![
         (services.clone(), json!({"metadata": published, "spec": {"ports": [{"port": 80}]}})),
+        (services.clone(), json!({"metadata": at_loopback, "spec": {"ports": [{"port": 5432}]}})),
         (services, json!({"metadata": {"name": "s"}, "spec": {"externalIPs": ["10.9.9.9"], "ports": [{"port": 80}]}})),
         (ingresses("team"), json!({"metadata": certified, "spec": tls})),
     ];
