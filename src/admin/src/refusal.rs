@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) struct Probe {
     tls: Arc<ClientConfig>,
@@ -30,6 +31,13 @@ impl Probe {
 
     pub fn note_response(&self) {
         self.was_accepted.store(true, Ordering::Relaxed);
+    }
+
+    /// As [`Self::alert`], after a request has had time for its response. A request whose connection is refused
+    /// just as it is sent sometimes gets no error from hyper, and would wait for its whole timeout.
+    pub async fn late_alert(&self, url: &reqwest::Url) -> Option<io::Error> {
+        tokio::time::sleep(RESPONSE_TIME).await;
+        self.alert(url).await
     }
 
     /// The alert that a new connection gets, if any.

@@ -276,7 +276,13 @@ impl Transport {
                 Some((kind, bytes)) => request.header(CONTENT_TYPE, *kind).body(Body::from(bytes.clone()))?,
                 None => request.body(Body::empty())?,
             };
-            let sent = timeout_at(deadline, self.client.send(request)).await.map_err(|_| TransportError::Timeout)?;
+            let sent = tokio::select! {
+                sent = timeout_at(deadline, self.client.send(request)) => sent.map_err(|_| TransportError::Timeout)?,
+                // Only a read is given up: a write may be under way on a connection that was accepted.
+                Some(alert) = Box::pin(self.probe.late_alert(&url)), if method == Method::GET => {
+                    return Err(TransportError::Client(alert.into()));
+                }
+            };
             match sent.map_err(TransportError::from) {
                 Err(error) if error.is_unprocessed() && retries < RETRIES => retries += 1,
                 Ok(response) if is_grpc(response.headers()) => {
