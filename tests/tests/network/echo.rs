@@ -75,17 +75,21 @@ impl Echo {
         let pod = hosts.pod_ready(namespace, name).await;
         let ips =
             pod["status"]["podIPs"].as_array().unwrap().iter().map(|it| it["ip"].as_str().unwrap().parse().unwrap());
-        Self::serve(name, ips.collect(), hosts.pod_network(&pod).await)
+        Self::serve(name, ips.collect(), hosts.pod_network(&pod).await, Ipv6Addr::UNSPECIFIED.into())
     }
 
     pub fn on_host(hosts: &Hosts, host: &str) -> Self {
-        Self::serve(host, vec![hosts.ipv4(host).into(), hosts.ipv6(host).into()], hosts.network(host))
+        Self::on_host_at(hosts, host, Ipv6Addr::UNSPECIFIED.into())
     }
 
-    fn serve(name: &str, ips: Vec<IpAddr>, network: NetworkNamespace) -> Self {
+    pub fn on_host_at(hosts: &Hosts, host: &str, listen: IpAddr) -> Self {
+        Self::serve(host, vec![hosts.ipv4(host).into(), hosts.ipv6(host).into()], hosts.network(host), listen)
+    }
+
+    fn serve(name: &str, ips: Vec<IpAddr>, network: NetworkNamespace, listen: IpAddr) -> Self {
         let mut echo = Self { name: name.to_owned(), ips, network, sctp: Arc::default(), servers: JoinSet::new() };
         for port in PORTS.into_iter().chain([BULK_PORT]) {
-            let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+            let address = SocketAddr::new(listen, port);
             let [tcp, udp] = [Type::STREAM, Type::DGRAM].map(|kind| echo.socket(address.ip(), kind, None));
             tcp.bind(&address.into()).and_then(|()| tcp.listen(512)).and_then(|()| udp.bind(&address.into())).unwrap();
             let (tcp, udp) = (TcpListener::from_std(tcp.into()).unwrap(), UdpSocket::from_std(udp.into()).unwrap());

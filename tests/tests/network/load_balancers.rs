@@ -75,8 +75,10 @@ async fn a_port_stays_with_whoever_had_it_first() {
     balancer(&hosts, "first", 81, json!({})).await;
     shows(&hosts, "first", &nodes).await;
 
-    let site = Echo::on_host(&hosts, "h2");
-    until(&hosts, "h1", "kubectl get node h2 -o json | grep -F 'tcp :: 80-82'").await;
+    // The node's proxy takes port 81 at loopback, after which no program can listen at all addresses.
+    until(&hosts, "h2", "ss -Hltn src 127.0.0.1:81 | grep .").await;
+    let site = Echo::on_host_at(&hosts, "h2", nodes[1]);
+    until(&hosts, "h1", &format!("kubectl get node h2 -o json | grep -F 'tcp {} 80-82'", nodes[1])).await;
     balancer(&hosts, "second", 82, json!({})).await;
     warns(&hosts, "second", "on node h2").await;
     shows(&hosts, "second", &nodes[..1]).await;
