@@ -164,8 +164,8 @@ where
 struct Proxy {
     address: SocketAddr,
     open: watch::Sender<bool>,
-    /// Of new connections.
-    delay: Arc<Mutex<Duration>>,
+    /// A change ends the connections, which can miss a brief cut.
+    delay: watch::Sender<Duration>,
     /// Of connections with a delay.
     max_bytes: Arc<AtomicUsize>,
 }
@@ -176,8 +176,8 @@ impl Proxy {
         let address = listener.local_addr().unwrap();
         let open = watch::Sender::new(true);
         let states = open.subscribe();
-        let delay = Arc::<Mutex<Duration>>::default();
-        let delay_now = Arc::clone(&delay);
+        let delay = watch::Sender::new(Duration::ZERO);
+        let delays = delay.subscribe();
         let max_bytes = Arc::new(AtomicUsize::new(usize::MAX));
         let limit = Arc::clone(&max_bytes);
         tokio::spawn(async move {
@@ -186,7 +186,8 @@ impl Proxy {
                 if !*state.borrow_and_update() {
                     continue;
                 }
-                let (target, delay, limit) = (*target.borrow(), *delay_now.lock(), Arc::clone(&limit));
+                let mut delays = delays.clone();
+                let (target, delay, limit) = (*target.borrow(), *delays.borrow_and_update(), Arc::clone(&limit));
                 tokio::spawn(async move {
                     // An immediate reset is how a refused connection looks
                     // through a proxy.
@@ -210,6 +211,7 @@ impl Proxy {
                     tokio::select! {
                         biased;
                         _ = state.wait_for(|open| !open) => {}
+                        _ = delays.wait_for(|current| *current != delay) => {}
                         _ = passing => {}
                     }
                 });
@@ -521,7 +523,7 @@ impl Group {
     pub async fn slow_down(&self, delay: Duration) {
         for open in [false, true] {
             for proxy in self.proxies.values() {
-                *proxy.delay.lock() = delay;
+                proxy.delay.send_replace(delay);
                 proxy.open.send_replace(open);
             }
             eventually("all connections are as they shall be", || {
@@ -537,7 +539,7 @@ impl Group {
     /// Lets what one master asks another one, and the answers to it, take so long
     /// from now on. The connection is made anew.
     pub async fn slow_down_questions(&self, from: u64, to: u64, delay: Duration) {
-        *self.proxies[&(from, to)].delay.lock() = delay;
+        self.proxies[&(from, to)].delay.send_replace(delay);
         for open in [false, true] {
             self.cut_questions(from, to, !open);
             eventually("the connection is as it shall be", || {
