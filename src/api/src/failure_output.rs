@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+const MAX_LOG_BYTES: usize = 4_096;
+/// Of every other field.
+const MAX_MESSAGE_BYTES: usize = 1_024;
+
 /// Only for those who may read the log of this Pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -22,6 +26,31 @@ pub struct FailureOutput {
 }
 
 impl FailureOutput {
+    /// How many of a log's last lines to request.
+    pub const LOG_LINES: i64 = 30;
+
+    /// Adds a chunk to the end of a log that is being read. `limitBytes` would keep the beginning, and one line can be
+    /// of any length.
+    pub fn keep_end(end: &mut Vec<u8>, chunk: &[u8]) {
+        end.extend_from_slice(chunk);
+        let excess = end.len().saturating_sub(MAX_LOG_BYTES);
+        end.drain(..excess);
+    }
+
+    /// As a revision may store it: [`printable`], and of limited size.
+    pub fn bounded(&self) -> Self {
+        let start = |text: &str| printable(&text[..text.floor_char_boundary(MAX_MESSAGE_BYTES)]);
+        let log = printable(&self.log);
+        Self {
+            namespace: start(&self.namespace),
+            pod: start(&self.pod),
+            container: start(&self.container),
+            log: log[log.ceil_char_boundary(log.len().saturating_sub(MAX_LOG_BYTES))..].to_owned(),
+            log_error: self.log_error.as_deref().map(start),
+            probe: self.probe.as_deref().map(start),
+        }
+    }
+
     /// For a terminal. Each line of the container's has a prefix, so that it cannot pass for the command's own.
     pub fn lines(&self) -> Vec<String> {
         let subject = format!("Pod {}, container {}", self.pod, self.container);
@@ -78,6 +107,18 @@ mod tests {
             "  | Readiness probe failed: 503",
         ];
         assert_eq!(output.lines(), expected);
+    }
+
+    #[test]
+    fn the_end_of_a_long_log_is_kept_although_invalid_bytes_grow() {
+        let mut end = Vec::new();
+        FailureOutput::keep_end(&mut end, &vec![0xff_u8; 3 * MAX_LOG_BYTES]);
+        FailureOutput::keep_end(&mut end, b"the cause\n");
+        assert_eq!(end.len(), MAX_LOG_BYTES);
+        let log = String::from_utf8_lossy(&end).into_owned();
+        let kept = FailureOutput { pod: log.clone(), log, ..FailureOutput::default() }.bounded();
+        assert!(kept.log.len() <= MAX_LOG_BYTES && kept.log.ends_with("the cause\n"), "{}", kept.log);
+        assert!(kept.pod.len() <= MAX_MESSAGE_BYTES);
     }
 
     #[test]

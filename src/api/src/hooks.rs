@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::failure_output::FailureOutput;
 use crate::manifest::describe;
 
 /// The `kind` of [`Hooks`] as the last document of an apply.
@@ -50,6 +51,10 @@ pub struct Hooks {
     pub objects: Vec<Value>,
     /// What has run for the revision, or is still to.
     pub runs: Vec<Run>,
+    /// What the run that failed last has printed, as the command reported it. No other revision inherits it, and
+    /// masters up to 0.5.0 neither show nor keep it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<FailureOutput>,
 }
 
 /// One hook in one phase.

@@ -3,17 +3,13 @@
 use std::io;
 use std::time::Duration;
 
-use barque_api::failure_output::{FailureOutput, printable};
+use barque_api::failure_output::FailureOutput;
 use barque_apiserver::pipeline::releases::health::Suspect;
 use barque_apiserver::{LogRequest, NodeProxy};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::timeout;
 
-const MAX_LOG_LINES: i64 = 30;
-const MAX_LOG_BYTES: usize = 4_096;
-/// Of a probe's message, or an error's.
-const MAX_MESSAGE_BYTES: usize = 1_024;
 /// The rollback waits for the log, and the node may be what has failed.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,7 +25,7 @@ pub async fn read(nodes: &dyn NodeProxy, suspect: Suspect) -> FailureOutput {
         uid: suspect.pod.uid().to_owned(),
         container: output.container.clone(),
         previous: suspect.previous,
-        tail_lines: Some(MAX_LOG_LINES),
+        tail_lines: Some(FailureOutput::LOG_LINES),
         ..LogRequest::default()
     };
     let mut end = Vec::new();
@@ -40,30 +36,16 @@ pub async fn read(nodes: &dyn NodeProxy, suspect: Suspect) -> FailureOutput {
         }
     };
     let error = timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Some(format!("node {node} timed out")));
-    output.log = log_text(&end);
-    output.log_error = error.as_deref().map(message_text);
-    output.probe = suspect.probe.as_deref().map(message_text);
-    output
+    output.log = String::from_utf8_lossy(&end).into_owned();
+    (output.log_error, output.probe) = (error, suspect.probe);
+    output.bounded()
 }
 
-/// `limitBytes` would keep the beginning, and one line can be of any length.
 async fn keep_end<B: AsRef<[u8]>>(mut chunks: BoxStream<'static, io::Result<B>>, end: &mut Vec<u8>) -> io::Result<()> {
     while let Some(chunk) = chunks.next().await {
-        end.extend_from_slice(chunk?.as_ref());
-        let excess = end.len().saturating_sub(MAX_LOG_BYTES);
-        end.drain(..excess);
+        FailureOutput::keep_end(end, chunk?.as_ref());
     }
     Ok(())
-}
-
-/// It is cut again, because invalid bytes grow when they are replaced.
-fn log_text(bytes: &[u8]) -> String {
-    let text = printable(&String::from_utf8_lossy(bytes));
-    text[text.ceil_char_boundary(text.len().saturating_sub(MAX_LOG_BYTES))..].to_owned()
-}
-
-fn message_text(message: &str) -> String {
-    printable(&message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)])
 }
 
 #[cfg(test)]
@@ -71,13 +53,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_end_of_a_long_or_broken_log_is_kept() {
-        let chunks =
-            [Ok(vec![0xff_u8; 3 * MAX_LOG_BYTES]), Ok(b"the cause\n".to_vec()), Err(io::Error::other("reset"))];
-        let mut end = Vec::new();
+    async fn the_end_of_a_broken_log_is_kept() {
+        let (chunks, mut end) = ([Ok(b"the cause\n".to_vec()), Err(io::Error::other("reset"))], Vec::new());
         assert!(keep_end(futures::stream::iter(chunks).boxed(), &mut end).await.is_err());
-        assert_eq!(end.len(), MAX_LOG_BYTES);
-        let text = log_text(&end);
-        assert!(text.len() <= MAX_LOG_BYTES && text.ends_with("the cause\n"), "{text}");
+        assert_eq!(end, b"the cause\n");
     }
 }

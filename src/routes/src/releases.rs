@@ -32,7 +32,7 @@ crate::routes! {
     #[non_exhaustive]
     GetHooks { namespace: String, name: String, revision: u64 } =
         GET "/releases/{namespace}/{name}/hooks" => 200 Value, PerObject, Always;
-    /// Records the outcomes in the body's `runs`.
+    /// Records the outcomes in the body's `runs`, and the `output` of a failed one.
     #[non_exhaustive]
     ReportHooks { namespace: String, name: String, revision: u64 } body: Value =
         POST "/releases/{namespace}/{name}/hooks" => 200 Value, PerObject, Always;

@@ -93,7 +93,10 @@ async fn a_migration_runs_first_and_once(shell: &Shell, client: &Client) {
         job["metadata"]["uid"].clone()
     };
     write("4", "1");
-    assert!(shell.run("apply -f shop.json").await.fails().contains("job.batch/migrate has failed"));
+    let failure = shell.run("apply -f shop.json").await.fails();
+    for part in ["job.batch/migrate has failed", "  | simulated container main", "logs job.batch/migrate"] {
+        assert!(failure.contains(part), "{failure}");
+    }
     assert_version(client, "1").await;
     write("4", "0");
     assert!(shell.run("diff -f shop.json").await.stdout.contains("runs again first"));

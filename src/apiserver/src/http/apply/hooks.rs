@@ -1,7 +1,8 @@
 //! The hooks in an apply, and `/barque/v1/releases/NAMESPACE/NAME/hooks`.
 
 use axum::body::Body;
-use barque_api::hooks::{Hooks, KIND, Run};
+use barque_api::failure_output::FailureOutput;
+use barque_api::hooks::{Hooks, KIND, Outcome, Run};
 use barque_api::manifest::MAX_OBJECTS;
 use barque_api::{Reason, StatusError};
 use barque_routes::invalid_body;
@@ -70,7 +71,9 @@ impl Api {
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
         let release =
             self.revision_to_continue(&call.user, &snapshot, &route.namespace, &route.name, route.revision).await?;
-        let hooks = release.hooks(&snapshot)?.unwrap_or_default();
+        let mut hooks = release.hooks(&snapshot)?.unwrap_or_default();
+        // The history shows it, to those who may read the log.
+        hooks.output = None;
         let is_own = hooks.author == call.user.name;
         let addresses = atomic::resolve(&hooks.objects, &hooks.namespace, &self.pipeline.registry(), &snapshot);
         for address in addresses {
@@ -95,8 +98,12 @@ impl Api {
         if runs.len() > MAX_RUNS {
             return Err(StatusError::bad_request(format!("a request may hold at most {MAX_RUNS} runs")));
         }
+        let output = Option::<FailureOutput>::deserialize(&route.body["output"]).map_err(invalid_body)?;
+        if output.is_some() && runs.iter().all(|run| run.outcome != Outcome::Failed) {
+            return Err(StatusError::bad_request("output needs a run that has failed"));
+        }
         let request = call.writer("PatchOptions", true)?;
-        self.pipeline.report_hooks(&request, &release, runs).await?;
-        self.plain_document(call, &json!({}))
+        self.pipeline.report_hooks_with(&request, &release, runs, output.as_ref()).await?;
+        self.plain_document(call, &if output.is_some() { json!({"keepsOutput": true}) } else { json!({}) })
     }
 }

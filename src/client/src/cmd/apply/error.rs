@@ -15,7 +15,7 @@ use crate::cmd::files::label;
 use crate::cmd::image::error::ImageError;
 use crate::cmd::release::cluster::ContextsError;
 use crate::cmd::release::error::ReleaseError;
-use crate::cmd::release::hooks::error::HookError;
+use crate::cmd::release::hooks::error::{HookError, see};
 use crate::cmd::remedy::Remedy;
 
 #[derive(Debug, thiserror::Error)]
@@ -99,8 +99,8 @@ pub enum ApplyError {
     Unrecorded,
     #[error("no response: either all objects were applied or none; to finish, repeat with --idempotency-key {key}")]
     UnknownOutcome { key: String },
-    #[error("{job} {outcome}. The rest of the release was not applied; see `{logs}`")]
-    FirstJob { job: String, outcome: String, logs: Remedy },
+    #[error("{job} {outcome}. The rest of the release was not applied{}", see(.logs.as_ref()))]
+    FirstJob { job: String, outcome: String, logs: Option<Remedy> },
     #[error("no cluster was changed: {context}")]
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]

@@ -473,6 +473,7 @@ fn stage_revision(
         }
         ops.push(head.put_with(&details));
     }
+    next.output = None;
     ops.extend(release.put_hooks(&next));
 
     let mut details = RevisionDetails::default();

@@ -1,6 +1,7 @@
 //! The record of a revision's hooks. It has a table of its own, because earlier versions rewrite a revision
 //! without the fields that they do not know.
 
+use barque_api::failure_output::FailureOutput;
 use barque_api::hooks::{Hooks, Outcome, Run, name};
 use barque_api::{Reason, StatusError};
 use barque_store::tables::{DecodeError, Table, registry};
@@ -82,6 +83,17 @@ impl Pipeline {
         release: &Release,
         runs: Vec<Run>,
     ) -> Result<(), StatusError> {
+        self.report_hooks_with(request, release, runs, None).await
+    }
+
+    /// As [`Self::report_hooks`], with the `output` of a failed one. That stays while any run counts as failed.
+    pub async fn report_hooks_with(
+        &self,
+        request: &RequestContext,
+        release: &Release,
+        runs: Vec<Run>,
+        output: Option<&FailureOutput>,
+    ) -> Result<(), StatusError> {
         let snapshot = self.store.view().snapshot();
         let mut hooks = release.hooks(&snapshot)?.unwrap_or_default();
         for run in runs {
@@ -98,6 +110,8 @@ impl Pipeline {
             }
         }
         hooks.runs.sort_by_key(|run| run.phase.starts_with("post-"));
+        let has_failure = hooks.runs.iter().any(|run| run.outcome == Outcome::Failed);
+        hooks.output = output.map(FailureOutput::bounded).or(hooks.output.take()).filter(|_| has_failure);
         let Some(op) = release.put_hooks(&hooks) else { return Ok(()) };
         let preconditions = vec![HOOKS.unchanged(&snapshot, &release.record_name())];
         let request_id = RequestId(self.world.new_request_id());

@@ -2,6 +2,7 @@
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
+use barque_api::failure_output::FailureOutput;
 
 use crate::cmd::remedy::Remedy;
 
@@ -11,8 +12,15 @@ pub enum HookError {
     Remote(#[from] RemoteError),
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("{task} {outcome}; see `{logs}`")]
-    Stopped { task: String, outcome: String, logs: Remedy, has_failed: bool },
+    /// `logs` reads the task's log, unless that is gone. `output` has been printed.
+    #[error("{task} {outcome}{}", see(.logs.as_ref()))]
+    Stopped {
+        task: String,
+        outcome: String,
+        logs: Option<Remedy>,
+        has_failed: bool,
+        output: Option<Box<FailureOutput>>,
+    },
     #[error("{0} is still being deleted; repeat the command to wait for it")]
     Terminating(String),
     #[error("{hook} belongs to the release {release}; repeat the apply with --force-conflicts to take it over")]
@@ -21,4 +29,9 @@ pub enum HookError {
     Inputs(String, #[source] serde_json::Error),
     #[error("revision {revision} is in place, but its hooks are unfinished; repeat the command to finish them")]
     Unfinished { revision: u64, source: Box<HookError> },
+}
+
+/// The end of a message about a task.
+pub fn see(logs: Option<&Remedy>) -> String {
+    logs.map_or_else(|| "; its log is not kept".to_owned(), |logs| format!("; see `{logs}`"))
 }

@@ -6,6 +6,7 @@ pub mod client;
 pub mod error;
 pub mod former;
 pub mod inputs;
+mod output;
 pub mod plan;
 pub mod run;
 pub mod stored;

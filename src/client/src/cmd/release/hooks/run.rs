@@ -7,10 +7,12 @@ use std::time::Duration;
 use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{ReportHooks, RevisionId};
+use barque_api::failure_output::FailureOutput;
 use barque_api::hooks::{Outcome, Run, is_hook, name};
 use barque_api::validation::Fields as _;
 use barque_api::world::World;
 use barque_process::errln;
+use barque_process::errors::chain;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -18,7 +20,7 @@ use super::client::Client;
 use super::error::HookError;
 use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
 use super::plan::{self, State, is_deleted, is_task, state};
-use super::{former, trial};
+use super::{former, output, trial};
 use crate::cmd::release::poll::Poll;
 use crate::cmd::remedy::Remedy;
 
@@ -62,11 +64,21 @@ pub fn stamped(release: &RevisionId, runs: &[Run], hooks: &[Value]) -> Vec<Value
 
 /// Records outcomes with a revision.
 pub async fn report(remote: &Remote, id: &RevisionId, runs: &[Run]) -> Result<(), HookError> {
-    if !runs.is_empty() {
-        let RevisionId { namespace, name, revision } = id.clone();
-        remote.call(ReportHooks::request(namespace, name, revision, json!({"runs": runs}))).await?;
+    report_with(remote, id, runs, None).await.map(drop)
+}
+
+/// Returns whether the revision keeps the `output`. Masters up to 0.5.0 ignore it.
+async fn report_with(
+    remote: &Remote,
+    id: &RevisionId,
+    runs: &[Run],
+    output: Option<&FailureOutput>,
+) -> Result<bool, HookError> {
+    if runs.is_empty() {
+        return Ok(false);
     }
-    Ok(())
+    let (RevisionId { namespace, name, revision }, body) = (id.clone(), json!({"runs": runs, "output": output}));
+    Ok(remote.call(ReportHooks::request(namespace, name, revision, body)).await?.body["keepsOutput"] == true)
 }
 
 impl<'a> Runner<'a> {
@@ -108,7 +120,11 @@ impl<'a> Runner<'a> {
             }
         }
         if let Some(id) = revision {
-            report(self.client.remote, id, runs).await?;
+            let printed = if let Err(HookError::Stopped { output, .. }) = &result { output.as_deref() } else { None };
+            let is_kept = report_with(self.client.remote, id, runs, printed).await?;
+            if is_kept && let Err(HookError::Stopped { logs, .. }) = &mut result {
+                logs.get_or_insert(Remedy::new("barque history {} -n {} --logs", &[&id.name, &id.namespace]));
+            }
         }
         for (object, policy) in ended.into_iter().rev().filter(|(object, _)| is_hook(object)) {
             result = result.and(self.clean_up(object, policy).await);
@@ -156,13 +172,44 @@ impl<'a> Runner<'a> {
         }
         self.apply(&plain).await?;
         for task in objects.iter().filter(|object| is_task(object)) {
-            match self.wait(task, false).await?.as_ref().map(state) {
-                None => return Err(self.stopped(task, "was deleted", true)),
-                Some(State::Failed(why)) => return Err(self.stopped(task, &format!("has failed: {why}"), true)),
-                Some(_) => errln!("{}{} is complete.", self.prefix, name(task)),
-            }
+            Box::pin(self.complete(task)).await?;
         }
         Ok(())
+    }
+
+    /// Waits for a task that has been started, and prints the end of its log unless it succeeds.
+    async fn complete(&self, task: &Value) -> Result<(), HookError> {
+        let mut seen = None;
+        let ended = tokio::select! {
+            ended = self.wait(task, false) => ended,
+            never = output::follow(self.client, task, &mut seen) => match never {},
+        };
+        let mut error = match ended.map(|live| live.as_ref().map(state)) {
+            Ok(None) => self.stopped(task, "was deleted", true),
+            Ok(Some(State::Failed(why))) => self.stopped(task, &format!("has failed: {why}"), true),
+            Ok(Some(_)) => {
+                errln!("{}{} is complete.", self.prefix, name(task));
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+        if let HookError::Stopped { logs, has_failed, output: printed, .. } = &mut error {
+            let now = output::read(self.client, task).await;
+            if *has_failed && (matches!(now, Ok(None)) || is_deleted(task, plan::FAILED)) {
+                *logs = None;
+            }
+            match now {
+                Ok(Some(now)) if now.log_error.is_none() || seen.is_none() => seen = Some(now),
+                Ok(_) => {}
+                Err(why) => errln!("{}Warning: cannot find the Pods of {}: {}", self.prefix, name(task), chain(&why)),
+            }
+            for line in seen.iter().flat_map(FailureOutput::lines) {
+                errln!("{}{line}", self.prefix);
+            }
+            // Others who may read the log must not be told that it was forbidden.
+            *printed = seen.filter(|output| output.log_error.is_none()).map(Box::new);
+        }
+        Err(error)
     }
 
     /// Updates a live hook that is no task, or removes it if its policy or an immutable field requires that.
@@ -364,6 +411,6 @@ impl<'a> Runner<'a> {
 
     fn stopped(&self, task: &Value, outcome: &str, has_failed: bool) -> HookError {
         let logs = Remedy::new("kubectl -n {} logs {}", &[namespace_of(task, self.client.namespace), &name(task)]);
-        HookError::Stopped { task: name(task), outcome: outcome.to_owned(), logs, has_failed }
+        HookError::Stopped { task: name(task), outcome: outcome.to_owned(), logs: Some(logs), has_failed, output: None }
     }
 }
