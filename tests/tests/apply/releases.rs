@@ -231,6 +231,25 @@ async fn failure_output(cluster: &Cluster) {
             assert_eq!(shown.contains("simulated container"), is_shown, "{shown}");
         }
     }
+
+    let mut spec = deployment("check", 2, "")["spec"]["template"].take();
+    spec["spec"]["restartPolicy"] = json!("Never");
+    spec["metadata"]["annotations"]["helm.sh/hook"] = json!("post-install");
+    spec["metadata"]["annotations"]["helm.sh/hook-delete-policy"] = json!("hook-failed");
+    let objects = [object("v1/Secret", "login", json!({})), object("v1/Pod", "check", spec)];
+    let log = "simulated container main of pod check";
+    let failure = barque(cluster, namespace, "apply --release chart", &objects).await.fails();
+    assert!(failure.contains(log) && failure.contains("barque history chart"), "{failure}");
+    let history = barque(cluster, namespace, "history chart --logs", &[]).await.ok();
+    assert!(history.contains(log), "{history}");
+    for (user, is_shown) in [("guest", true), ("stranger", false)] {
+        let asked = client.request(Method::GET, &format!("/barque/v1/releases/{namespace}/chart"));
+        let shown = asked.header("impersonate-user", user).send().await.unwrap().expect(200).json();
+        assert_eq!(shown["items"], json!([]));
+        assert_eq!(shown["hidden"].is_array(), is_shown, "{shown}");
+        assert_eq!(shown.to_string().contains(log), is_shown, "{shown}");
+        assert!(!shown.to_string().contains("login"), "{shown}");
+    }
 }
 
 async fn failover(cluster: &Cluster, namespace: &str) {

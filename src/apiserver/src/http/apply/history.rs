@@ -1,9 +1,11 @@
 //! `GET /barque/v1/releases/NAMESPACE[/NAME]`: the revisions of releases.
 //!
 //! The route needs no permission of its own. It shows a revision to whoever applied it or may
-//! read all of its objects, and the `output` of a failed one only to whoever may also read the Pod's log.
+//! read all of its objects. What it has kept of a log is for whoever may read that Pod's log, and so is listed under
+//! `hidden` if the rest is not for that user.
 
 use axum::body::Body;
+use barque_api::failure_output::FailureOutput;
 use barque_api::{Reason, StatusError};
 use barque_routes::releases::TICKET_NAME;
 use barque_store::Snapshot;
@@ -30,22 +32,24 @@ impl Api {
         }
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
         let all = releases::read_list(&snapshot, namespace, name)?;
-        let mut items = Vec::new();
+        let (mut items, mut hidden) = (Vec::new(), Vec::new());
         for (index, release) in all.iter().enumerate() {
-            if wanted.is_some_and(|wanted| u64::try_from(wanted) != Ok(release.revision))
-                || !self.may_see(&call.user, release, &all[..index]).await
-            {
+            if wanted.is_some_and(|wanted| u64::try_from(wanted) != Ok(release.revision)) {
                 continue;
             }
-            let (mut item, mut details) = (summary(release), release.details(&snapshot)?);
-            if let Some(output) = details.output.take()
-                && self.pipeline.may_read_output(&call.user, &output).await
-            {
-                item["output"] = json!(output);
+            if !self.may_see(&call.user, release, &all[..index]).await {
+                if wanted.is_none() && self.pipeline.may_read_log(&call.user, namespace, "").await {
+                    hidden.push(self.hidden_entry(&call.user, &snapshot, release).await?);
+                    tokio::task::yield_now().await;
+                }
+                continue;
             }
-            if let Some(hooks) = release.hooks(&snapshot)? {
+            let (mut item, mut details, hooks) =
+                (summary(release), release.details(&snapshot)?, release.hooks(&snapshot)?);
+            if let Some(hooks) = &hooks {
                 item["hooks"] = json!(hooks.runs);
             }
+            self.add_outputs(&call.user, &mut item, details.output.take(), hooks.and_then(|hooks| hooks.output)).await;
             if release.phase == Phase::Progressing && !self.pipeline.watches_releases() {
                 item["message"] = json!(UNWATCHED);
                 details.is_unwatched = true;
@@ -75,10 +79,39 @@ impl Api {
             return Err(StatusError::new(Reason::NotFound, message));
         }
         let mut list = json!({"items": items});
+        if !hidden.is_empty() {
+            list["hidden"] = json!(hidden);
+        }
         if name == Some(TICKET_NAME) {
             list["ticket"] = json!(Ticket::new(&snapshot, self.pipeline.world().now().as_millisecond()).to_string());
         }
         self.plain_document(call, &list)
+    }
+
+    /// Adds those outputs to a revision's entry that the user may read.
+    async fn add_outputs(
+        &self,
+        user: &User,
+        entry: &mut Value,
+        own: Option<FailureOutput>,
+        hook: Option<FailureOutput>,
+    ) {
+        for (field, output) in [("output", own), ("hookOutput", hook)] {
+            if let Some(output) = output
+                && self.pipeline.may_read_log(user, &output.namespace, &output.pod).await
+            {
+                entry[field] = json!(output);
+            }
+        }
+    }
+
+    /// All that a reader of the namespace's logs learns of a revision. Its message, objects and hooks can name
+    /// Secrets and their keys.
+    async fn hidden_entry(&self, user: &User, snapshot: &Snapshot, release: &Release) -> Result<Value, StatusError> {
+        let mut entry = json!({"name": release.name, "revision": release.revision});
+        let (own, hook) = (release.details(snapshot)?.output, release.hooks(snapshot)?.and_then(|hooks| hooks.output));
+        self.add_outputs(user, &mut entry, own, hook).await;
+        Ok(entry)
     }
 
     /// A revision without objects, such as the rollback of a first one, must not be public: the

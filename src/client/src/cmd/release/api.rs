@@ -43,11 +43,21 @@ pub async fn history(
     namespace: Option<&str>,
     name: Option<&str>,
 ) -> Result<Reply<Revisions>, ReleaseError> {
+    history_with(remote, namespace, name, false).await
+}
+
+/// As [`history`]. If it `accepts_hidden`, a release counts as found even if this user may read only its logs.
+pub async fn history_with(
+    remote: &Remote,
+    namespace: Option<&str>,
+    name: Option<&str>,
+    accepts_hidden: bool,
+) -> Result<Reply<Revisions>, ReleaseError> {
     let first = namespace.unwrap_or(remote.namespace());
     let Some(name) = name else { return Ok(remote.call(ListReleases { namespace: first.to_owned() }).await?) };
     for candidate in std::iter::once(first).chain(namespace.is_none().then_some(name)) {
         let list = remote.call(ListRevisions { namespace: candidate.to_owned(), name: name.to_owned() }).await?;
-        if !list.body.items.is_empty() {
+        if !list.body.items.is_empty() || (accepts_hidden && list.json["hidden"].is_array()) {
             return Ok(list);
         }
     }

@@ -3,12 +3,13 @@
 use barque_admin::call::Reply;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::releases::{Revision, Revisions};
+use barque_api::failure_output::FailureOutput;
 use barque_api::table::human_duration;
 use barque_api::world::World;
 use barque_process::errors::chain;
 use barque_process::{errln, out};
 use clap::Args;
-use serde::Deserialize as _;
+use serde::Deserialize;
 
 use super::api::{self, dns_label};
 use super::error::ReleaseError;
@@ -35,16 +36,26 @@ pub struct ReleaseHistoryArgs {
     remote: RemoteArgs,
 }
 
+/// What a revision has kept of logs that this user may read. A hidden revision shows nothing else.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Outputs {
+    name: String,
+    revision: u64,
+    output: Option<FailureOutput>,
+    hook_output: Option<FailureOutput>,
+}
+
 /// Runs the command.
 pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
     let remote = Remote::open(&args.remote)?;
-    let history = api::history(&remote, args.namespace.as_deref(), args.name.as_deref()).await?;
+    let history = api::history_with(&remote, args.namespace.as_deref(), args.name.as_deref(), args.logs).await?;
     if matches!(args.output, Output::Json) {
         out!("{:#}\n", history.json);
         return Ok(());
     }
     let mut tables = Vec::new();
-    if !history.body.items.is_empty() {
+    if !history.body.items.is_empty() || history.json["hidden"].is_array() {
         tables.push(listed(&remote, &history, args.logs)?);
     }
     if args.name.is_none() && args.namespace.is_none() {
@@ -64,7 +75,7 @@ pub async fn run(args: ReleaseHistoryArgs) -> Result<(), ReleaseError> {
 async fn of_project(remote: &Remote, logs: bool) -> Result<Option<String>, ReleaseError> {
     let name = ComposeFiles::find(&[])?.name()?;
     let Some(name) = name.filter(|it| it != remote.namespace() && dns_label(it).is_ok()) else { return Ok(None) };
-    match api::history(remote, Some(&name), Some(&name)).await {
+    match api::history_with(remote, Some(&name), Some(&name), true).await {
         Err(ReleaseError::NoRelease { .. }) => Ok(None),
         history => {
             Ok(Some(format!("This directory's project, in namespace {name}:\n{}", listed(remote, &history?, logs)?)))
@@ -74,19 +85,33 @@ async fn of_project(remote: &Remote, logs: bool) -> Result<Option<String>, Relea
 
 fn listed(remote: &Remote, history: &Reply<Revisions>, logs: bool) -> Result<String, ReleaseError> {
     let summaries = Vec::<Summary>::deserialize(&history.json["items"]).map_err(|it| remote.malformed(it))?;
-    let mut listing = text(&history.body.items, &summaries, World::system().now().as_second());
+    let read = |field: &str| {
+        let list = Option::<Vec<Outputs>>::deserialize(&history.json[field]);
+        list.map(Option::unwrap_or_default).map_err(|error| remote.malformed(error))
+    };
+    let (mut all, hidden, mut listing) = (read("items")?, read("hidden")?, String::new());
+    if !all.is_empty() {
+        listing = text(&history.body.items, &summaries, World::system().now().as_second());
+    }
+    if !hidden.is_empty() {
+        let (count, hint) = (hidden.len(), if logs { "" } else { " --logs prints the logs that they have kept." });
+        listing.push_str(&format!("Hidden revisions: {count}. They have objects that you may not read.{hint}\n"));
+    }
     if logs {
-        listing.push_str(&outputs(&history.body.items, &summaries));
+        all.extend(hidden);
+        all.sort_by(|one, other| (&one.name, one.revision).cmp(&(&other.name, other.revision)));
+        listing.push_str(&outputs(&all));
     }
     Ok(listing)
 }
 
-fn outputs(revisions: &[Revision], summaries: &[Summary]) -> String {
+fn outputs(revisions: &[Outputs]) -> String {
     let mut all = String::new();
-    for (revision, summary) in revisions.iter().zip(summaries) {
-        let Some(output) = &summary.output else { continue };
-        let (name, number) = (&revision.id.name, revision.id.revision);
-        all.push_str(&format!("\nRevision {number} of {name}:\n{}\n", output.lines().join("\n")));
+    for Outputs { name, revision, output, hook_output } in revisions {
+        for (source, output) in [("", output), (", failed hook", hook_output)] {
+            let Some(output) = output else { continue };
+            all.push_str(&format!("\nRevision {revision} of {name}{source}:\n{}\n", output.lines().join("\n")));
+        }
     }
     if all.is_empty() { "\nNo revision has kept a log that you may read.\n".to_owned() } else { all }
 }

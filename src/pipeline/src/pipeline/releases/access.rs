@@ -1,7 +1,5 @@
 //! Who may see or continue a release. It has no permissions of its own: those on its objects count.
 
-use barque_api::failure_output::FailureOutput;
-
 use super::record::{Member, Release};
 use crate::admission::NAMESPACES;
 use crate::auth::{Decision, User};
@@ -19,8 +17,9 @@ impl Pipeline {
     }
 
     /// Whether a user may see what a revision has kept of a Pod's log. Having applied the revision is not enough.
-    pub async fn may_read_output(&self, user: &User, output: &FailureOutput) -> bool {
-        let Ok(target) = self.target("pods", &output.namespace, &output.pod) else { return false };
+    /// An empty `pod` stands for all of the namespace.
+    pub async fn may_read_log(&self, user: &User, namespace: &str, pod: &str) -> bool {
+        let Ok(target) = self.target("pods", namespace, pod) else { return false };
         self.decide_fully(user, &attributes("get", &target, "log")).await == Decision::Allow
     }
 
