@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::Object;
+use barque_api::compose::awaits_stopped;
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::validation::Fields as _;
 use barque_runtime::{
@@ -125,7 +126,7 @@ impl ComposeDependencies {
         } else if progress.failed {
             Some(Obstacle::Broken(format!("Waiting for {workload}, which has failed; delete it and apply again")))
         } else if progress.stopped {
-            Some(Obstacle::Broken(format!("Waiting for {workload}, which was scaled to 0; scale it up")))
+            Some(Obstacle::Broken(awaits_stopped(namespace, workload.trim_start_matches("deployment/"))))
         } else {
             Some(Obstacle::Pending(format!("Waiting for {service} to {goal}")))
         }

@@ -32,6 +32,15 @@ pub const ADDRESS_OF: &str = "barque.dev/address-of";
 pub const SINGLE: &str = "barque.dev/single";
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
+/// The message of a gated Pod's condition while it waits for a Deployment that was scaled to 0. The controller of
+/// dependencies decides that, and the check of a rollout reads its decision.
+pub fn awaits_stopped(namespace: &str, deployment: &str) -> String {
+    format!(
+        "Waiting for deployment/{deployment}, which was scaled to 0; start it with \
+         `kubectl -n {namespace} scale deployment {deployment} --replicas 1`"
+    )
+}
+
 /// What an image declares that Kubernetes ignores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

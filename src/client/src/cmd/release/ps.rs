@@ -58,6 +58,8 @@ fn workload(object: &Value, pods: &[Value], release: &Release, output: Output) -
         own().flat_map(|pod| list(pod, "/status/containerStatuses")).filter_map(|it| it["restartCount"].as_u64()).sum();
     let state = match release.health(object) {
         Some(known) if known.state == "Deleted" => "replaced since this revision".to_owned(),
+        // To a rollout, a workload without replicas is complete.
+        Some(known) if known.state == "Healthy" && object["spec"]["replicas"] == 0 => "stopped".to_owned(),
         Some(known) if known.message.is_empty() => known.state.to_lowercase(),
         Some(known) => known.message.clone(),
         None => "no longer in the files".to_owned(),

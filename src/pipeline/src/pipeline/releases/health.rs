@@ -65,7 +65,7 @@ pub fn has_health(storage: &str) -> bool {
 /// The health of a Pod or of one of the [`WORKLOADS`]; any other object is healthy.
 ///
 /// `since` is the start of the rollout and `now` the present, in Unix seconds. An older Pod or
-/// progress deadline can keep a rollout waiting, but does not fail it.
+/// progress deadline can keep a rollout waiting, but does not fail it, unless the Pod waits for a stopped service.
 pub fn health(snapshot: &Snapshot, workload: &Record, since: i64, now: i64) -> Health {
     let resource: &str = &workload.key().resource;
     let object: &Object = workload.object();
@@ -87,6 +87,9 @@ pub fn health(snapshot: &Snapshot, workload: &Record, since: i64, now: i64) -> H
     let is_recent = |pod: &Pod| pod.created() >= since;
     if let Some(failure) = rollout.pods.iter().filter(|pod| is_recent(pod)).find_map(|pod| pod.failure(restart, now)) {
         return Health::Failed(failure);
+    }
+    if let Some(why) = rollout.pods.iter().find_map(|pod| pod.stopped_dependency(snapshot)) {
+        return Health::Failed(why);
     }
     let mut completed: Vec<&Pod> = rollout.pods.iter().filter(|pod| pod.has_completed(restart)).collect();
     if !completed.is_empty()
@@ -229,6 +232,10 @@ fn job(snapshot: &Snapshot, workload: &Record) -> Health {
     let status = workload.object().at("status");
     if condition(status, "Complete", "True").is_some() {
         return Health::Healthy { restarts: 0 };
+    }
+    let mut active = Pod::owned_by(snapshot, workload).filter(Pod::is_active);
+    if let Some(why) = active.find_map(|pod| pod.stopped_dependency(snapshot)) {
+        return Health::Failed(why);
     }
     let newest = Pod::owned_by(snapshot, workload).filter(|pod| pod.obstacle().is_some()).max_by_key(Pod::created);
     let cause = newest.and_then(|pod| pod.obstacle());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use barque_api::compose::awaits_stopped;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::stuck::Stuck;
 use barque_api::validation::Fields as _;
@@ -120,6 +121,18 @@ impl Pod {
             }
         };
         self.containers().find(has_failed).map(|container| self.describe(container))
+    }
+
+    /// Why it cannot start until someone scales up a Compose service. Its condition lags behind that.
+    pub fn stopped_dependency(&self, snapshot: &Snapshot) -> Option<String> {
+        let unscheduled = super::condition(&self.status, "PodScheduled", "False")?;
+        let (own, message) = (&self.record.key().object, unscheduled.text("message"));
+        let is_awaited = unscheduled.text("reason") == "SchedulingGated"
+            && snapshot.list(super::DEPLOYMENTS, Some(&*own.namespace)).any(|deployment| {
+                message == awaits_stopped(&own.namespace, &deployment.key().object.name)
+                    && deployment.object().integer(&["spec", "replicas"]) == Some(0)
+            });
+        is_awaited.then(|| format!("Pod {}: {message}", own.name))
     }
 
     /// What keeps it from being ready, unless it is only starting.

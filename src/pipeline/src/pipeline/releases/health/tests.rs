@@ -149,6 +149,18 @@ fn a_deployment_is_judged_by_its_new_pods() {
 }
 
 #[test]
+fn a_dependency_fails_a_rollout_only_while_it_is_stopped() {
+    let message = barque_api::compose::awaits_stopped("ns", "db");
+    let gated = json!({"type": "PodScheduled", "status": "False", "reason": "SchedulingGated", "message": message});
+    let mut scene = Scene::deployment("", SINCE, blocked(""));
+    scene.put("pods", "new", "a", json!({"metadata": {}, "status": {"phase": "Pending", "conditions": [gated]}}));
+    scene.put(DEPLOYMENTS, "db", "", json!({"metadata": {}, "spec": {"replicas": 0}}));
+    assert_eq!(scene.after(0), failed(&format!("Pod new: {message}")));
+    scene.put(DEPLOYMENTS, "db", "", json!({"metadata": {}, "spec": {"replicas": 1}}));
+    assert!(matches!(scene.after(0), Health::Waiting(_)));
+}
+
+#[test]
 fn a_container_that_is_not_restarted_is_judged_by_its_exit_code() {
     let judge = |restart: &str, container: Value| Scene::deployment(restart, SINCE, container).after(0);
     assert_eq!([judge("no", ended(0)), judge("on-failure", ended(0))], [HEALTHY, HEALTHY]);
