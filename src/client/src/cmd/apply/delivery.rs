@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::containers;
 use super::error::ApplyError;
 use super::existing::{self, Live};
+use super::old_agents;
 use super::pins::{self, Pins};
 use super::project::Project;
 use super::shipping::Shipper;
@@ -153,7 +154,7 @@ impl Delivery {
         let keeps_pins = self.kept.values().any(|kept| matches!(kept, Kept::Pinned(_)));
         let is_pinned = self.args.pin_images.unwrap_or(by_default || keeps_pins || pins::is_marked(&workloads));
         if is_pinned {
-            self.pin(cluster, namespace, objects, &mut services, workloads).await?;
+            self.pin(cluster, namespace, objects, &mut services, workloads.clone()).await?;
         } else if self.args.pull {
             return Err(ApplyError::PullWithoutPins);
         } else {
@@ -169,6 +170,7 @@ impl Delivery {
                 pins::mark(object);
             }
         }
+        old_agents::warn(cluster, project.namespace(), &conversion.converted.objects, &workloads).await?;
         Ok(Some(conversion))
     }
 

@@ -17,6 +17,7 @@ mod loopback;
 mod move_in;
 mod neighbours;
 mod nodes;
+mod old_agents;
 mod pins;
 mod programs;
 mod project;
