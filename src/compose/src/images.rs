@@ -52,7 +52,8 @@ struct Service {
 /// What a service's newest workload was applied with.
 #[derive(Debug, Clone)]
 struct Deployed {
-    image: Option<String>,
+    /// Of its Pods.
+    template: Value,
     /// Its [`UNKNOWN_KEYS`].
     unknown_keys: Option<Vec<String>>,
 }
@@ -103,7 +104,7 @@ impl Images {
             let unknown_keys = workload["metadata"]["annotations"][UNKNOWN_KEYS].as_str();
             let service = Service {
                 deployed: Some(Deployed {
-                    image: text(&workload["spec"]["template"]["spec"]["containers"][0]["image"]),
+                    template: workload["spec"]["template"].clone(),
                     unknown_keys: unknown_keys.and_then(|json| serde_json::from_str(json).ok()),
                 }),
                 image: description.and_then(|json| serde_json::from_str(json).ok()),
@@ -244,7 +245,14 @@ impl Images {
 
     /// Whether the service's workload lacks [`UNKNOWN_KEYS`], and already has this image.
     pub(crate) fn stays_unrecorded(&self, service: &str, image: Option<&str>) -> bool {
-        self.deployed(service).is_some_and(|it| it.unknown_keys.is_none() && it.image.as_deref() == image)
+        self.deployed(service).is_some_and(|it| {
+            it.unknown_keys.is_none() && it.template["spec"]["containers"][0]["image"].as_str() == image
+        })
+    }
+
+    /// The Pod template of the service's workload, if that lacks [`UNKNOWN_KEYS`].
+    pub(crate) fn template(&self, service: &str) -> Option<&Value> {
+        self.deployed(service).filter(|deployed| deployed.unknown_keys.is_none()).map(|deployed| &deployed.template)
     }
 
     /// Whether the project runs with an unknown key, or is too old to tell. `service` is the one that has the key.

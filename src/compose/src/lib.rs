@@ -31,6 +31,7 @@ mod keys;
 mod layout;
 mod load;
 mod merge;
+mod misspelt;
 mod mounts;
 mod names;
 mod network;
@@ -316,8 +317,18 @@ pub fn convert_with_choices(
     }
     if choices.checks_keys {
         let active: Vec<&str> = project.services()?.iter().map(|(name, _)| *name).collect();
+        // A correction that does not convert was never applied.
+        let meant = |key: &node::UnknownKey| {
+            let (document, unread) = (misspelt::corrected(&document, key)?, node::Log::new(&options.waived));
+            let root = node::Node::root(&document, &unread);
+            let mut other = project::Project::new(root, input, &variables, files, options, images, choices).ok()?;
+            other.earlier_form.clone_from(&project.earlier_form);
+            convert_services(&mut other).ok()?;
+            Some(other.objects)
+        };
         log.refuse_unknown(|path, key| {
             images.may_run_with(path, key.service.as_deref().filter(|service| active.contains(service)))
+                && !meant(key).is_some_and(|meant| misspelt::is_new(images, &meant, &project.objects))
         });
     }
     root.get("version").ignore();

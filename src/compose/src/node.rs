@@ -32,6 +32,9 @@ pub struct UnknownKey {
     /// The service that has it, if any.
     pub service: Option<String>,
     pub nearest: Option<&'static str>,
+    pub name: String,
+    /// The JSON pointer of the mapping that has it.
+    pub parent: String,
 }
 
 #[derive(Default)]

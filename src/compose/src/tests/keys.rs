@@ -56,6 +56,25 @@ fn only_a_key_that_the_project_may_run_with_is_a_warning() {
 }
 
 #[test]
+fn a_key_is_new_if_the_service_runs_with_its_right_spelling() {
+    for (right, wrong) in [
+        ("volumes: ['data:/data']", "volume: ['data:/data']"),
+        ("volumes: ['data:/data', '/cache']", "volume: ['data:/data', '/cache']"),
+        ("restart: always", "restrat: always"),
+        ("command: [a, b]", "comand: [a, b]"),
+        ("deploy: {resources: {limits: {cpus: 1}}}", "deploy: {resources: {limit: {cpus: 1}}}"),
+    ] {
+        let [right, wrong] = [right, wrong].map(|keys| web(keys) + "volumes: {data: }");
+        let [with_right, with_wrong] = [&right, &wrong].map(|text| run(&[text.as_str()], &[]).unwrap());
+        for text in [wrong.clone(), wrong.replace("image: i", "image: j, working_dir: /w")] {
+            let error = apply(&text, Some(&with_right), &[]).unwrap_err();
+            assert!(error.message.contains("did you mean"), "{error}");
+            apply(&text, Some(&with_wrong), &[]).unwrap();
+        }
+    }
+}
+
+#[test]
 fn init_and_host_gateway_restart_no_service_unasked() {
     let keys = "init: true, extra_hosts: ['Host.Docker.Internal:host-gateway', 'a=192.0.2.1']";
     let has_both = |converted: &Converted| {
