@@ -7,6 +7,7 @@ pub mod announce;
 pub mod ceph;
 mod cgroup;
 mod compat;
+pub mod connections;
 pub mod error;
 pub mod fitness;
 pub mod master_names;

@@ -1,20 +1,19 @@
 //! Calls to the agents' `ShippedImages`, each with a timeout.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_admin::images::Position;
 use barque_api::{Reason, StatusError};
 use barque_images::shipped::{Contents, Digest, Name};
+use barque_master::connections::Pool;
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::shipped_images_client::ShippedImagesClient;
 use barque_proto::v1::{
     ImageBytes, ShippedChunk, ShippedCommit, ShippedContents, ShippedListRequest, ShippedName, ShippedPosition,
 };
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
@@ -25,8 +24,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node may have to hash and sync a whole file first.
 const CHUNK_TIMEOUT: Duration = Duration::from_mins(3);
 const COMMIT_TIMEOUT: Duration = Duration::from_mins(30);
-/// Addresses and certificates change.
-const MAX_CONNECTION_AGE: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("node {node}: {message}")]
@@ -96,6 +93,12 @@ impl Agent {
         }
     }
 
+    /// Over the connection that the chunks of uploads share.
+    pub async fn pooled(pool: &Pool, streams: &NodeStreams, node: &str) -> Result<Self, NodeError> {
+        let connect = Box::pin(async { Self::connect(streams, node).await.map(|agent| agent.channel) });
+        Ok(Self { node: node.to_owned(), channel: pool.get(node, connect).await? })
+    }
+
     fn client(&self) -> ShippedImagesClient<Channel> {
         ShippedImagesClient::new(self.channel.clone())
     }
@@ -159,27 +162,5 @@ impl Agent {
         let mut request = ShippedName::default();
         request.image = name.to_string();
         self.within(CALL_TIMEOUT, self.client().remove(request)).await.map(drop)
-    }
-}
-
-/// The connections that the chunks of uploads share. One that breaks reconnects by itself.
-#[derive(Default)]
-pub struct Pool(Arc<Mutex<HashMap<String, Agent>>>);
-
-impl Pool {
-    pub async fn get(&self, streams: &NodeStreams, node: &str) -> Result<Agent, NodeError> {
-        let known = self.0.lock().get(node).cloned();
-        if let Some(agent) = known {
-            return Ok(agent);
-        }
-        let agent = Agent::connect(streams, node).await?;
-        let (agents, node) = (Arc::clone(&self.0), node.to_owned());
-        if self.0.lock().insert(node.clone(), agent.clone()).is_none() {
-            tokio::spawn(async move {
-                sleep(MAX_CONNECTION_AGE).await;
-                agents.lock().remove(&node);
-            });
-        }
-        Ok(agent)
     }
 }

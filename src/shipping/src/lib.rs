@@ -37,6 +37,7 @@ use barque_apiserver::{Consistency, Pipeline, Router};
 use barque_backup::S3Config;
 use barque_config::{ImagesConfig, MasterConfig};
 use barque_images::shipped::Name;
+use barque_master::connections::Pool;
 use barque_master::nodes::NodeStreams;
 use barque_process::errors::chain;
 use barque_raft::RaftStore;
@@ -60,7 +61,7 @@ pub struct Shipping {
     store: RaftStore,
     pipeline: Arc<Pipeline>,
     streams: Arc<NodeStreams>,
-    pool: agents::Pool,
+    pool: Pool,
     slots: slots::Slots,
     jobs: commits::Jobs,
     /// Deliveries of one image to many nodes would otherwise conflict with each other.

@@ -60,7 +60,7 @@ pub fn candidates(snapshot: &Snapshot, nodes: &Nodes, namespace: &str, image: &R
 }
 
 pub async fn ask(master: &Shipping, node: String, image: &Reference) -> Response {
-    let call = async { master.pool.get(&master.streams, &node).await?.find(image).await };
+    let call = async { Agent::pooled(&master.pool, &master.streams, &node).await?.find(image).await };
     let result = timeout(FIND_TIMEOUT, call).await;
     let result = result.unwrap_or_else(|_| Err(NodeError::new(&node, Code::Unavailable, "the request timed out")));
     (node, result.inspect_err(|error| debug!(%image, %error, "looking for an image failed")))

@@ -2,8 +2,6 @@
 //!
 //! As in a move, the command records the step with its user's rights, and a master carries out only what is recorded.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::operations::Kind;
@@ -19,9 +17,7 @@ use barque_master::nodes::NodeStreams;
 use barque_proto::v1::agent_imports_client::AgentImportsClient;
 use barque_proto::v1::{ImportChunk, ImportNeed, LocalVolume, MoveTarget};
 use barque_store::Snapshot;
-use parking_lot::Mutex;
 use serde_json::Value;
-use tonic::transport::Channel;
 
 use super::VolumePaths;
 use super::agents::refused;
@@ -37,30 +33,6 @@ const MAX_CANDIDATES: usize = 64;
 /// Of their refusals, so many are shown.
 const MAX_REFUSALS: usize = 5;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Addresses and certificates change.
-const MAX_CONNECTION_AGE: Duration = Duration::from_mins(1);
-
-/// The connections that the chunks of imports share, by node.
-#[derive(Default)]
-pub(super) struct Connections(Arc<Mutex<HashMap<String, Channel>>>);
-
-impl Connections {
-    async fn get(&self, nodes: &NodeStreams, node: &str) -> Result<Channel, StatusError> {
-        let known = self.0.lock().get(node).cloned();
-        if let Some(channel) = known {
-            return Ok(channel);
-        }
-        let channel = nodes.channel(node).await?;
-        let (all, node) = (Arc::clone(&self.0), node.to_owned());
-        if self.0.lock().insert(node.clone(), channel.clone()).is_none() {
-            tokio::spawn(async move {
-                tokio::time::sleep(MAX_CONNECTION_AGE).await;
-                all.lock().remove(&node);
-            });
-        }
-        Ok(channel)
-    }
-}
 
 /// The class that a claim has, or would get.
 fn class_of(snapshot: &Snapshot, claim: &Object) -> Option<Object> {
@@ -197,7 +169,8 @@ impl VolumePaths {
         }
         let (node, chunk) = chunk_for(&snapshot, request)?;
         drop(snapshot);
-        let mut agent = AgentImportsClient::new(self.connections.get(&self.nodes, &node).await?);
+        let channel = self.connections.get(&node, Box::pin(self.nodes.channel(&node))).await?;
+        let mut agent = AgentImportsClient::new(channel);
         let state = agent.write(chunk).await.map_err(|status| refused(&node, &status))?.into_inner();
         Ok(ImportProgress::new(state.offset, state.is_done))
     }

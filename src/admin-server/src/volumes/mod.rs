@@ -22,6 +22,7 @@ use barque_api::volume_copies::{Current, new_id};
 use barque_api::volume_move::{Move, Phase};
 use barque_api::{Object, Reason, StatusError, node_volumes};
 use barque_apiserver::{Consistency, OwnAnswer, Pipeline, Router, User};
+use barque_master::connections::Pool;
 use barque_master::nodes::NodeStreams;
 use barque_proto::v1::{Presence, VolumeLocation};
 use barque_runtime::fencing::is_ready;
@@ -42,13 +43,13 @@ pub struct VolumePaths {
     pipeline: Arc<Pipeline>,
     nodes: Arc<NodeStreams>,
     operations: Operations,
-    connections: import::Connections,
+    connections: Pool,
 }
 
 impl VolumePaths {
     /// Reaches agents through `nodes`.
     pub fn new(pipeline: Arc<Pipeline>, nodes: Arc<NodeStreams>, operations: Operations) -> Self {
-        Self { pipeline, nodes, operations, connections: import::Connections::default() }
+        Self { pipeline, nodes, operations, connections: Pool::default() }
     }
 
     /// Adds the routes.

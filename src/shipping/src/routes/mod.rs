@@ -16,6 +16,7 @@ use barque_store::{Snapshot, Store as _, aside};
 use tokio::time::timeout;
 use tracing::info;
 
+use crate::agents::Agent;
 use crate::needs::{self, Need};
 use crate::nodes::{self, Runtime};
 use crate::records::{self, Image};
@@ -97,7 +98,7 @@ impl Shipping {
             let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
             check(&snapshot)?;
         }
-        let agent = self.pool.get(&self.streams, &request.node).await?;
+        let agent = Agent::pooled(&self.pool, &self.streams, &request.node).await?;
         let offset = agent.write(&name, &at, data, request.gzip).await?;
         Ok(Position::new(at.file, offset))
     }
