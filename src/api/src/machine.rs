@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::Object;
 use crate::k8s_openapi::api::core::v1::Node;
@@ -102,6 +103,16 @@ pub fn lacks_services(node: &Node) -> bool {
 pub fn all_lack_services<N: Deref<Target = Node>>(nodes: impl IntoIterator<Item = N>) -> bool {
     let mut machines = nodes.into_iter().filter(|node| has_machine(node)).peekable();
     machines.peek().is_some() && machines.all(|node| lacks_services(&node))
+}
+
+/// Why a Service has no address if [`all_lack_services`], and how to reach the first TCP one of its `ports` instead.
+pub fn without_services(namespace: &str, service: &str, ports: &[Value]) -> String {
+    let why = "because the agents lack root or nftables";
+    let tcp = ports.iter().find(|port| port["protocol"] == "TCP").and_then(|port| port["port"].as_u64());
+    let Some(port) = tcp else { return why.to_owned() };
+    // Only root can listen on a low port.
+    let local = if port < 1_024 { port + 8_000 } else { port };
+    format!("{why}; reach it with `kubectl -n {namespace} port-forward service/{service} {local}:{port}`")
 }
 
 #[cfg(test)]

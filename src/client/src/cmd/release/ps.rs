@@ -3,7 +3,7 @@
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::releases::{Phase, RevisionId};
 use barque_api::k8s_openapi::api::core::v1::Node;
-use barque_api::machine::all_lack_services;
+use barque_api::machine::{all_lack_services, without_services};
 use barque_api::manifest::PINNED;
 use barque_api::names::image_tag;
 use barque_process::{errln, out};
@@ -15,7 +15,7 @@ use super::error::ReleaseError;
 use super::loopback::{Skipped, bindings};
 use super::objects::{Release, Scope, list, selects, text, title};
 use crate::cmd::output::{Output, table};
-use crate::cmd::remedy::Remedy;
+use crate::cmd::remedy::{Remedy, relayed};
 
 /// The nodes that are asked whether they have Services.
 const SAMPLED_NODES: usize = 20;
@@ -136,25 +136,15 @@ fn is_unserved(object: &Value, has_services: bool) -> bool {
 /// Says how to reach what [`is_unserved`], or where to read why not.
 fn advice(object: &Value, has_services: bool) -> String {
     let (namespace, name) = (text(object, "/metadata/namespace"), title(object));
-    let tcp = list(object, "/spec/ports").iter().find(|it| it["protocol"] == "TCP").and_then(|it| it["port"].as_u64());
-    match tcp {
-        Some(port) if !has_services => {
-            // Only root can listen on a low port.
-            let ports = format!("{}:{port}", if port < 1_024 { port + 8_000 } else { port });
-            let forward = Remedy::new("kubectl -n {} port-forward {} {}", &[namespace, &name, &ports]);
-            format!("{name} has no address, because the agents lack root or nftables; reach it with `{forward}`")
-        }
-        _ if !has_services => format!("{name} has no address, because the agents lack root or nftables"),
-        _ if object["kind"] == "Ingress" => {
-            format!(
-                "{name} has no address from an ingress controller; see `{}`",
-                Remedy::new("barque cluster status", &[])
-            )
-        }
-        _ => {
-            let describe = Remedy::new("kubectl -n {} describe {}", &[namespace, &name]);
-            format!("{name} lacks an address for some of its ports; see `{describe}`")
-        }
+    if !has_services {
+        let why = without_services(namespace, text(object, "/metadata/name"), list(object, "/spec/ports"));
+        format!("{name} has no address, {}", relayed(why))
+    } else if object["kind"] == "Ingress" {
+        let status = Remedy::new("barque cluster status", &[]);
+        format!("{name} has no address from an ingress controller; see `{status}`")
+    } else {
+        let describe = Remedy::new("kubectl -n {} describe {}", &[namespace, &name]);
+        format!("{name} lacks an address for some of its ports; see `{describe}`")
     }
 }
 

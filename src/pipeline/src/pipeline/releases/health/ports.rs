@@ -2,7 +2,7 @@
 
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::Node;
-use barque_api::machine::all_lack_services;
+use barque_api::machine::{self, all_lack_services};
 use barque_api::validation::Fields as _;
 use barque_runtime::forecast::TakenPort;
 use barque_store::{Record, Snapshot};
@@ -35,23 +35,10 @@ pub fn may_be_freed(port: &TakenPort, namespace: &str) -> bool {
 /// Why a load balancer gets no address, and how to reach it instead, if no node has Services.
 pub fn without_services(snapshot: &Snapshot, service: &Object) -> Option<String> {
     let nodes = snapshot.list("nodes", None).filter_map(|it| it.typed::<Node>().ok());
-    let why = "it gets no address, because the agents lack root or nftables";
-    all_lack_services(nodes).then(|| match port_forward(service) {
-        Some(ports) => {
-            format!(
-                "{why}; reach it with `kubectl -n {} port-forward service/{} {ports}`",
-                service.namespace(),
-                service.name()
-            )
-        }
-        None => why.to_owned(),
+    all_lack_services(nodes).then(|| {
+        let why = machine::without_services(service.namespace(), service.name(), service.at("spec").list("ports"));
+        format!("it gets no address, {why}")
     })
-}
-
-/// The argument of `kubectl port-forward` for a Service's first TCP port. Only root can listen on a low one.
-fn port_forward(service: &Object) -> Option<String> {
-    let port = service.at("spec").list("ports").iter().find(|it| it.text("protocol") == "TCP")?.int("port")?;
-    Some(format!("{}:{port}", if port < 1_024 { port + 8_000 } else { port }))
 }
 
 /// Names an object only if its namespace `is_visible`.
