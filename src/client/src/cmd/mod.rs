@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod connect;
 pub mod console;
 mod current_project;
+mod docker;
 pub mod drill;
 mod files;
 pub mod generate;

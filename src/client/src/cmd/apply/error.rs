@@ -11,6 +11,7 @@ pub use self::move_in::MoveError;
 use super::build::BuildError;
 use super::data::error::DataError;
 use super::targets::TargetError;
+use crate::cmd::docker::DockerError;
 use crate::cmd::files::label;
 use crate::cmd::image::error::ImageError;
 use crate::cmd::release::cluster::ContextsError;
@@ -105,6 +106,12 @@ pub enum ApplyError {
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]
     Stopped { context: String, source: Box<ApplyError> },
+}
+
+impl From<DockerError> for ApplyError {
+    fn from(error: DockerError) -> Self {
+        Self::Data(error.into())
+    }
 }
 
 pub fn unreadable(path: &Path, problem: impl ToString) -> ApplyError {

@@ -2,9 +2,9 @@
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
-use barque_process::run::RunError;
 
 use super::WAIVER;
+use crate::cmd::docker::DockerError;
 use crate::cmd::volume::import::ImportError;
 
 #[derive(Debug, thiserror::Error)]
@@ -13,10 +13,8 @@ pub enum DataError {
     Remote(#[from] RemoteError),
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("`docker {step}` failed: {}", .error.message())]
-    Docker { step: &'static str, error: RunError },
-    #[error("cannot read the output of `docker`")]
-    Description(#[from] serde_json::Error),
+    #[error(transparent)]
+    Docker(#[from] DockerError),
     #[error("cannot copy {origin}")]
     Copy { origin: String, source: Box<ImportError> },
     #[error("no node can take the data of {claims}")]
@@ -32,8 +30,6 @@ pub enum DataError {
     TooSmall { origin: String, size: String, claim: String },
     #[error("the claim {claim} stands for both {first} and {second}; make the containers match the files first")]
     Ambiguous { claim: String, first: String, second: String },
-    #[error("the container {container} writes to {origin}, so a copy could be corrupt; stop it with `{stop}`")]
-    InUse { container: String, origin: String, stop: String },
     #[error("another command has just created the claim {claim}")]
     Overtaken { claim: String },
     #[error("nothing was applied: cannot fill the claim of a ./directory; to start it empty, pass {waivers}")]

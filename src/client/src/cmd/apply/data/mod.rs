@@ -3,7 +3,6 @@
 //! A claim is created as [`UNFINISHED`], and stays so until the apply that it was filled for has taken over. A later
 //! command refuses such a claim: it may be half filled, or lack what the original has written since.
 
-pub mod engine;
 pub mod error;
 pub mod originals;
 pub mod placement;

@@ -11,10 +11,10 @@ use barque_compose::Origin;
 use serde_json::Value;
 
 use super::Data;
-use super::engine::{Engine, describe};
 use super::error::DataError;
 use crate::cmd::apply::containers;
-use crate::cmd::volume::import::Mount;
+use crate::cmd::docker::engine::Engine;
+use crate::cmd::docker::{Mount, describe};
 
 /// The paths at which a workload mounts a claim.
 fn targets<'a>(workload: &'a Value, claim: &str) -> Vec<&'a Path> {
@@ -59,7 +59,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cmd::apply::data::engine::Container;
+    use crate::cmd::docker::engine::Container;
     use crate::cmd::files::ProjectDirectory;
 
     fn found(containers: Vec<Container>) -> Result<Vec<String>, DataError> {

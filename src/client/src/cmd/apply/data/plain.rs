@@ -8,14 +8,15 @@ use std::time::Duration;
 use barque_compose::Origin;
 use serde_json::Value;
 
-use super::engine::{Engine, describe};
 use super::error::DataError;
 use super::placement::claims_of;
 use super::transfers::Transfers;
 use super::{FINISHED, Subject, UNFINISHED, deletion, is_claim, name, originals, state};
 use crate::cmd::apply::nodes::Nodes;
+use crate::cmd::docker::engine::Engine;
+use crate::cmd::docker::{Mount, describe};
 use crate::cmd::remedy::quoted;
-use crate::cmd::volume::import::{Mount, Source};
+use crate::cmd::volume::import::Source;
 
 /// A Docker that takes longer counts as absent: most applies have nothing to do with it.
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,11 +11,11 @@ use barque_scheduler::storage::SELECTED_NODE;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::engine::describe;
 use super::error::DataError;
 use super::placement::{Group, groups};
 use super::{FINISHED, Subject, UNFINISHED, deletion, is_claim, name, state};
 use crate::cmd::apply::nodes::{Nodes, read_if_allowed};
+use crate::cmd::docker::describe;
 use crate::cmd::output::{Output, bytes};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
@@ -23,8 +23,6 @@ use crate::cmd::volume::import::{self, Placement, Size, Source, Wanted};
 
 /// Makes later conversions repeat a claim's node.
 const ADOPTED: &str = "barque.dev/adopted";
-/// A claim without `x-size` gets so many times the size of its data, in whole GiB.
-const HEADROOM: u64 = 2;
 
 #[derive(Clone)]
 pub struct Transfer {
@@ -59,10 +57,6 @@ pub fn origin(source: &Source) -> String {
     }
 }
 
-fn fitting_size(data_bytes: u64) -> String {
-    format!("{}Gi", data_bytes.saturating_mul(HEADROOM).div_ceil(1 << 30).max(1))
-}
-
 fn object(manifest: &Value) -> Object {
     Object(manifest.as_object().cloned().unwrap_or_default())
 }
@@ -85,7 +79,7 @@ async fn measure(subject: Subject<'_>, claim: &str, source: Source) -> Result<Tr
     let mut manifest = manifest(subject, claim);
     let request = &mut manifest["spec"]["resources"]["requests"]["storage"];
     if !subject.data.volumes.claims.get(claim).is_some_and(|volume| volume.has_size) {
-        *request = json!(fitting_size(size.bytes));
+        *request = json!(import::fitting_size(size.bytes));
     } else if Quantity::from_json(request).is_ok_and(|given| given.value() < size.bytes as i64) {
         return Err(DataError::TooSmall { origin: origin(&source), size: bytes(size.bytes), claim: claim.to_owned() });
     }
@@ -264,11 +258,6 @@ pub async fn create_namespace(client: Client<'_>, objects: &[Value]) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_claim_has_room_to_grow() {
-        assert_eq!([0, 1 << 29, (1 << 29) + 1, 5 << 30].map(fitting_size), ["1Gi", "1Gi", "2Gi", "10Gi"]);
-    }
 
     #[test]
     fn a_claim_near_the_data_has_its_node_repeated() {

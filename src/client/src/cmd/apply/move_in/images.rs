@@ -13,14 +13,14 @@ use barque_images::Reference;
 use serde_json::Value;
 
 use crate::cmd::apply::containers;
-use crate::cmd::apply::data::engine::{Container, QUERY_TIMEOUT, docker};
-use crate::cmd::apply::data::error::DataError;
 use crate::cmd::apply::data::placement::claims_of;
 use crate::cmd::apply::data::transfers::Transfers;
 use crate::cmd::apply::delivery::Kept;
 use crate::cmd::apply::error::{ApplyError, MoveError};
 use crate::cmd::apply::project::Project;
 use crate::cmd::apply::tags::{Lookup, tag};
+use crate::cmd::docker::engine::Container;
+use crate::cmd::docker::{DockerError, QUERY_TIMEOUT, docker};
 use crate::cmd::image::local::Local;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::prepull::plan::{self, Place};
@@ -38,7 +38,7 @@ pub struct Versions {
 }
 
 /// The digest under which Docker has pulled an image from the repository of `wanted`.
-async fn digest(local: &Local, wanted: &Reference) -> Result<Option<String>, DataError> {
+async fn digest(local: &Local, wanted: &Reference) -> Result<Option<String>, DockerError> {
     let json = docker("image inspect", &["--format={{json .RepoDigests}}", &local.id], QUERY_TIMEOUT).await?;
     let names: Option<Vec<String>> = serde_json::from_str(&json)?;
     let mut names = names.into_iter().flatten().filter_map(|name| name.parse::<Reference>().ok());

@@ -16,7 +16,6 @@ use barque_compose::Origin;
 use barque_process::{err, errln, out};
 use serde_json::Value;
 
-use super::data::engine::Engine;
 use super::data::error::DataError;
 use super::data::transfers::{Home, Transfers, create_namespace, discard};
 use super::data::{FINISHED, Subject, UNFINISHED, WAIVER, deletion, is_claim, name, originals, state};
@@ -26,10 +25,12 @@ use super::nodes::Nodes;
 use super::request::{Request, Watch};
 use super::sources::Sources;
 use super::{Format, record};
+use crate::cmd::docker::Mount;
+use crate::cmd::docker::engine::Engine;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
 use crate::cmd::release::prepull::cleanup::Deferral;
-use crate::cmd::volume::import::{Mount, Source};
+use crate::cmd::volume::import::Source;
 use original::Original;
 use plan::Plan;
 use release::Release;
@@ -225,7 +226,7 @@ impl Switch<'_> {
 
     async fn check_unused(&self) -> Result<(), DataError> {
         let engine = Engine::read().await?;
-        self.mounts.values().try_for_each(|mount| engine.check_unused(mount, |_| false))
+        Ok(self.mounts.values().try_for_each(|mount| engine.check_unused(mount, |_| false))?)
     }
 
     /// Returns whether the copy has stopped, and the original runs.

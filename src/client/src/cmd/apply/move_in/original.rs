@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cmd::apply::data::engine::{Container, QUERY_TIMEOUT, docker, printed};
 use crate::cmd::apply::data::error::DataError;
+use crate::cmd::docker::engine::Container;
+use crate::cmd::docker::{QUERY_TIMEOUT, docker, printed};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::poll::Poll;
 
@@ -71,7 +72,7 @@ impl Original {
             if let Err(error) = docker("stop", &names, STOP_TIMEOUT).await {
                 // Ctrl-C ends only the `docker` command. A start would do nothing while the engine is still stopping.
                 drop(docker("stop", &names, STOP_TIMEOUT).await);
-                return Err(error);
+                return Err(error.into());
             }
         }
         Ok(())
@@ -102,7 +103,7 @@ impl Original {
             }
             outcome = outcome.and(last);
         }
-        outcome
+        Ok(outcome?)
     }
 }
 

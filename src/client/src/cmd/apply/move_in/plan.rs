@@ -8,12 +8,13 @@ use serde_json::Value;
 
 use super::original::Original;
 use crate::cmd::apply::containers;
-use crate::cmd::apply::data::engine::{Container, describe};
 use crate::cmd::apply::data::transfers::{Transfers, origin};
 use crate::cmd::apply::data::{Data, name};
+use crate::cmd::docker::engine::Container;
+use crate::cmd::docker::{Mount, describe};
 use crate::cmd::output::bytes;
 use crate::cmd::release::loopback::bindings;
-use crate::cmd::volume::import::{Mount, Source};
+use crate::cmd::volume::import::Source;
 
 pub struct Plan<'a> {
     pub objects: &'a [Value],

@@ -10,7 +10,9 @@ use barque_operations::volume::api::{self, claim_path, full_name};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{ImportError, Mount, Placement, Source, Wanted, check, claim, copy, docker, is_unfinished, measure};
+use super::{ImportError, Placement, Source, Wanted, check, claim, copy, fitting_size, is_unfinished, measure};
+use crate::cmd::docker::Mount;
+use crate::cmd::docker::engine::Engine;
 use crate::cmd::output::{Output, bytes};
 use crate::cmd::volume::object_name;
 
@@ -57,16 +59,16 @@ pub async fn run(remote: &Remote, args: ImportArgs, output: Output) -> Result<()
     }
     let source = match (args.docker_volume, args.source) {
         (Some(volume), _) => {
-            let asked = volume.clone();
-            tokio::task::spawn_blocking(move || docker::check_idle(&asked)).await??;
-            Source::Docker { mount: Mount::Volume(volume), image: None }
+            let mount = Mount::Volume(volume);
+            Engine::read().await?.check_unused(&mount, |_| false)?;
+            Source::Docker { mount, image: None }
         }
         (None, Some(path)) if path.as_os_str() != "-" => Source::Directory(path),
         _ if stored.is_none() && args.size.is_none() => return Err(ImportError::NoSize),
         _ => Source::Stdin,
     };
     let needed = if source == Source::Stdin { 0 } else { measure(&source).await?.bytes };
-    let size = args.size.map_or_else(|| format!("{}Gi", needed.div_ceil(1 << 29).max(1)), |size| size.to_string());
+    let size = args.size.map_or_else(|| fitting_size(needed), |size| size.to_string());
     let wanted = [Wanted { claim: manifest(namespace, name, json!(size)), bytes: needed }];
     let node = check(remote, &wanted, &Placement { node: args.node, allowed: None }).await?;
 

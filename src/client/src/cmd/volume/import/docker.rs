@@ -7,31 +7,18 @@ use std::io::{self, BufReader, Read as _, Seek as _, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use barque_process::run::{Run, RunError, SpawnUnbounded as _};
+use barque_process::run::SpawnUnbounded as _;
 
+use super::archive;
 use super::encoder::Encoder;
 use super::error::ImportError;
-use super::{Mount, archive};
+use crate::cmd::docker::{Mount, docker_blocking};
 
 const TIMEOUT: Duration = Duration::from_mins(2);
 /// The mount point in the container's root, and so the top directory of the archive.
 const TOP: &str = "barque-import";
 /// Removes the container `$1` and its anonymous volumes when standard input ends.
 const REMOVE_AT_END: &str = r#"trap '' HUP INT TERM; read -r _; exec docker rm --force --volumes "$1""#;
-
-fn docker(arguments: &[&str]) -> Result<String, ImportError> {
-    match Run::new(Command::new("docker").args(arguments), TIMEOUT).output_blocking() {
-        Ok(output) => Ok(output.trim().to_owned()),
-        Err(RunError::NotFound(error)) => Err(ImportError::NoDocker(error)),
-        Err(error) => Err(ImportError::Docker(error.message())),
-    }
-}
-
-/// Fails while a running container mounts the volume.
-pub(super) fn check_idle(volume: &str) -> Result<(), ImportError> {
-    let users = docker(&["ps", "--filter", &format!("volume={volume}"), "--format", "{{.Names}}"])?;
-    if users.is_empty() { Ok(()) } else { Err(ImportError::InUse(users.replace('\n', ", "))) }
-}
 
 /// The value of `--mount`, which is a line of CSV. Without `volume-nocopy`, Docker fills an empty volume from the image.
 fn mount_option(mount: &Mount) -> String {
@@ -54,20 +41,23 @@ impl Drop for Removal {
 
 /// Creates the container, and returns its id.
 fn create(mount: &Mount, image: Option<&str>) -> Result<(String, Removal), ImportError> {
+    let docker = |step: &'static str, arguments: &[&str]| {
+        docker_blocking(step, arguments, TIMEOUT).map(|output| output.trim().to_owned())
+    };
     // The archive would have the host's ids.
-    if docker(&["info", "--format", "{{json .SecurityOptions}}"])?.contains("name=userns") {
+    if docker("info", &["--format", "{{json .SecurityOptions}}"])?.contains("name=userns") {
         return Err(ImportError::RemappedUsers);
     }
     if let Mount::Volume(name) = mount {
         // Docker would create one that is missing.
-        docker(&["volume", "inspect", "--", name])?;
+        docker("volume inspect", &["--", name])?;
     }
     let image = match image {
         Some(image) => image.to_owned(),
-        None => docker(&["image", "ls", "--quiet"])?.lines().next().ok_or(ImportError::NoImage)?.to_owned(),
+        None => docker("image ls", &["--quiet"])?.lines().next().ok_or(ImportError::NoImage)?.to_owned(),
     };
     let mount = format!("--mount={}", mount_option(mount));
-    let id = docker(&["create", "--pull=never", "--network=none", "--entrypoint=/never-run", &mount, "--", &image])?;
+    let id = docker("create", &["--pull=never", "--network=none", "--entrypoint=/never-run", &mount, "--", &image])?;
     let mut removal = Command::new("sh");
     removal.args(["-c", REMOVE_AT_END, "sh", &id]).stdin(Stdio::piped()).stdout(Stdio::null());
     let removal = removal.spawn_unbounded().map(Removal).map_err(ImportError::NoDocker)?;

@@ -6,6 +6,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 use barque_operations::volume::VolumeError;
 
+use crate::cmd::docker::DockerError;
 use crate::cmd::remedy::Remedy;
 
 /// Paths are relative to the source's top directory, unless they are of this computer.
@@ -18,6 +19,8 @@ pub enum ImportError {
     Call(#[from] CallError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Engine(#[from] DockerError),
     #[error("the master sent an invalid response")]
     Response(#[from] serde_json::Error),
     #[error(transparent)]
@@ -49,8 +52,6 @@ pub enum ImportError {
     NoImage,
     #[error("this Docker remaps users, so its files have other owners than its containers see")]
     RemappedUsers,
-    #[error("these containers use the volume, so a copy could be corrupt; stop them first: {0}")]
-    InUse(String),
     /// The upload has failed, and says why.
     #[error("the upload has ended")]
     Closed(#[source] io::Error),

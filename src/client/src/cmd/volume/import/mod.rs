@@ -23,6 +23,10 @@ use barque_operations::Reporter;
 pub(crate) use self::claim::{check, delete, is_unfinished};
 use self::encoder::{Encoded, Encoder};
 pub(crate) use self::error::ImportError;
+use crate::cmd::docker::Mount;
+
+/// A claim whose size the user leaves open gets so many times the size of its data, in whole GiB.
+const HEADROOM: u64 = 2;
 
 /// Where the files are. A source is only ever read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,15 +38,6 @@ pub(crate) enum Source {
     Docker { mount: Mount, image: Option<String> },
     /// A tar archive on standard input. It can be read only once, so do not measure it.
     Stdin,
-}
-
-/// What Docker reads.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Mount {
-    /// A named volume.
-    Volume(String),
-    /// A directory on the engine's machine, by its absolute path there.
-    Bind(String),
 }
 
 /// How much a source holds.
@@ -95,6 +90,11 @@ impl Source {
     }
 }
 
+/// The size to request for a claim, if the user names none.
+pub(crate) fn fitting_size(data_bytes: u64) -> String {
+    format!("{}Gi", data_bytes.saturating_mul(HEADROOM).div_ceil(1 << 30).max(1))
+}
+
 /// Reads the whole source as [`copy`] will, and so fails on what that could not read. Its writer may still run.
 pub(crate) async fn measure(source: &Source) -> Result<Size, ImportError> {
     let source = source.clone();
@@ -130,4 +130,14 @@ pub(crate) async fn copy(
         output.warn(&format!("the extended attributes of {} files were not copied", encoded.without_attributes));
     }
     Ok(Copied { size: encoded.size, is_created, claim: claim::release(remote, &held).await? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_has_room_to_grow() {
+        assert_eq!([0, 1 << 29, (1 << 29) + 1, 5 << 30].map(fitting_size), ["1Gi", "1Gi", "2Gi", "10Gi"]);
+    }
 }

@@ -2,21 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
 
 use barque_admin::pace::Pace;
 use barque_api::validation::Fields as _;
-use barque_process::run::Run;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::error::DataError;
-use super::name;
-use crate::cmd::remedy::quoted;
-use crate::cmd::volume::import::Mount;
+use super::{DockerError, Mount, QUERY_TIMEOUT, describe, docker, printed};
 
-pub const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 /// The label of the containers that an agent creates.
 const NODE_LABEL: &str = "barque.io/node";
 
@@ -97,32 +90,7 @@ pub struct Mounted {
     pub is_writable: bool,
 }
 
-/// Runs a `docker` command. `step` has its first words.
-pub async fn docker(step: &'static str, arguments: &[&str], timeout: Duration) -> Result<String, DataError> {
-    let mut command = Command::new("docker");
-    command.args(step.split(' ')).args(arguments);
-    Run::new(&mut command, timeout).output().await.map_err(|error| DataError::Docker { step, error })
-}
-
-/// A `docker` command as the user can type it into another shell.
-pub fn printed(step: &str, arguments: &[&str]) -> String {
-    let variables = ["DOCKER_HOST", "DOCKER_CONTEXT"].into_iter().filter_map(|variable| {
-        let value = std::env::var(variable).ok().filter(|value| !value.is_empty())?;
-        Some(format!("{variable}={}", quoted(&value)))
-    });
-    let words = variables.chain([format!("docker {step}")]).chain(arguments.iter().map(|word| quoted(word)));
-    words.collect::<Vec<_>>().join(" ")
-}
-
-/// For messages.
-pub fn describe(mount: &Mount) -> String {
-    match mount {
-        Mount::Volume(volume) => format!("volume {volume}"),
-        Mount::Bind(path) => path.clone(),
-    }
-}
-
-async fn containers() -> Result<Vec<Container>, DataError> {
+async fn containers() -> Result<Vec<Container>, DockerError> {
     let mut attempts = 0..Pace::MAX_CONFLICTS;
     loop {
         let listed = docker("ps", &["--all", "--quiet"], QUERY_TIMEOUT).await?;
@@ -138,13 +106,17 @@ async fn containers() -> Result<Vec<Container>, DataError> {
     }
 }
 
+fn name(node: &Value) -> &str {
+    node["metadata"].text("name")
+}
+
 /// Empty where the system has no such file, as on macOS.
 fn line_of(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
 impl Engine {
-    pub async fn read() -> Result<Self, DataError> {
+    pub async fn read() -> Result<Self, DockerError> {
         let (info, containers, volumes) = tokio::try_join!(
             docker("info", &["--format={{json .}}"], QUERY_TIMEOUT),
             containers(),
@@ -163,8 +135,9 @@ impl Engine {
         self.containers.iter().filter(is_member).collect()
     }
 
-    /// Fails if a running container can write to the source, unless that container `is_excused`.
-    pub fn check_unused(&self, source: &Mount, is_excused: impl Fn(&Container) -> bool) -> Result<(), DataError> {
+    /// Fails if a running container can write to the source, unless that container `is_excused`. One that only reads
+    /// cannot corrupt a copy.
+    pub fn check_unused(&self, source: &Mount, is_excused: impl Fn(&Container) -> bool) -> Result<(), DockerError> {
         let writes = |container: &&Container| {
             container.state.running
                 && !is_excused(container)
@@ -172,7 +145,7 @@ impl Engine {
         };
         let Some(writer) = self.containers.iter().find(writes) else { return Ok(()) };
         let (container, stop) = (writer.name().to_owned(), printed("stop", &[writer.name()]));
-        Err(DataError::InUse { container, origin: describe(source), stop })
+        Err(DockerError::InUse { container, origin: describe(source), stop })
     }
 
     /// The node that is this engine's machine.
