@@ -42,6 +42,11 @@ pub enum ImageError {
 }
 
 impl ImageError {
+    /// Whether Docker has answered that it lacks the image. Its command has one exit code for all failures.
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Docker { error, .. } if error.stderr().to_lowercase().contains("no such image"))
+    }
+
     /// Whether a node has refused an upload that another may take, as for lack of room.
     pub(super) fn is_conflict(&self) -> bool {
         matches!(self, Self::Call(CallError::Refused { code: 409, .. }))

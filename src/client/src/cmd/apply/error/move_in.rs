@@ -1,5 +1,7 @@
 //! Why a project was not moved in.
 
+use crate::cmd::image::error::ImageError;
+
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
     #[error("--move-in takes one Compose project, no other manifests, and one context")]
@@ -32,6 +34,8 @@ pub enum MoveError {
         "nothing was stopped: no node can get {image}: {why}. To send it from your Docker, add --ship with the name in the file; to go on anyway, add --skip-image-check"
     )]
     NoImage { image: String, why: String },
+    #[error("nothing was stopped: cannot look for {image} in your Docker")]
+    Inspect { image: String, source: ImageError },
     #[error("nothing was stopped: the containers, or the volumes of the images to deploy, are not those of the plan")]
     Changed,
     #[error("the Pods of the project have not ended")]

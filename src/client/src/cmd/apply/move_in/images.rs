@@ -37,6 +37,15 @@ pub struct Versions {
     pub lines: Vec<String>,
 }
 
+/// `None` only if Docker lacks the image. After any other failure, the service might get another version unasked.
+async fn find(image: &str, repository: &str, command: &str) -> Result<Option<Local>, ApplyError> {
+    match Local::inspect_as(image, repository, command.to_owned()).await {
+        Ok(local) => Ok(Some(local)),
+        Err(error) if error.is_missing() => Ok(None),
+        Err(source) => Err(MoveError::Inspect { image: image.to_owned(), source }.into()),
+    }
+}
+
 /// The digest under which Docker has pulled an image from the repository of `wanted`.
 async fn digest(local: &Local, wanted: &Reference) -> Result<Option<String>, DockerError> {
     let json = docker("image inspect", &["--format={{json .RepoDigests}}", &local.id], QUERY_TIMEOUT).await?;
@@ -67,7 +76,7 @@ pub async fn choose(
         // After `docker compose down`, the tag in Docker is the best sign of what has run.
         let repository = wanted.path().rsplit('/').next().unwrap_or(service);
         let id = member.map_or(image, |member| member.image.as_str());
-        let local = Local::inspect_as(id, repository, command.to_owned()).await.ok();
+        let local = find(id, repository, command).await?;
         versions.descriptions.extend(local.as_ref().map(|local| (image.to_owned(), local.description.clone())));
         let line = match (local, tag(container)) {
             _ if !pulled.contains(workload) => "as any apply builds it, which may differ from what ran".to_owned(),
@@ -75,11 +84,13 @@ pub async fn choose(
             (_, None) => image.to_owned(),
             (None, Some(_)) => format!("{image} from its registry, which may be ANOTHER VERSION: Docker has no image"),
             (Some(local), Some(full)) => {
-                let tagged = Local::inspect_as(image, repository, String::new()).await;
+                let tagged = find(image, repository, "").await?;
                 let is_found = resolutions
                     .iter()
                     .any(|((_, name), _, resolution)| *name == full && matches!(resolution, Resolution::Digest(_)));
-                if is_only_node && container["imagePullPolicy"] != "Always" && tagged.is_ok_and(|it| it.id == local.id)
+                if is_only_node
+                    && container["imagePullPolicy"] != "Always"
+                    && tagged.is_some_and(|other| other.id == local.id)
                 {
                     format!("{image}, the version in Docker")
                 } else if is_found && let Some(digest) = digest(&local, &wanted).await? {
