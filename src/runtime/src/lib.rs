@@ -27,6 +27,7 @@ pub mod runner;
 mod settle_tests;
 pub mod twins;
 pub mod usage;
+mod writers;
 
 pub use barque_store::{Event, EventKind, Key, ObjectName, Record, Revision, Snapshot, Term, View};
 pub use client::{Client, DeleteOptions, EventSource, Propagation, Write, WriteKind};

@@ -3,11 +3,13 @@
 //! A bound Pod may run until its object has ended or is gone. That takes its agent's word, a fencing
 //! lease's wait, or an administrator. So a Pod that a snapshot shows without a twin has none running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use barque_api::uniqueness::writers::{claim_of, written};
 use barque_api::uniqueness::{self, Exclusive, Holder, Tie};
 use barque_api::volume_properties::{NodeStorage, fenced_data};
 use barque_faults::Bug;
@@ -17,6 +19,7 @@ use crate::controller::Picture;
 use crate::epoch;
 use crate::index::Index;
 use crate::outline::Outline;
+use crate::writers::{self, Rival};
 
 fn claim(snapshot: &Snapshot, pod: &Pod, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
     snapshot.find("persistentvolumeclaims", pod.metadata.namespace.as_deref()?, name)?.typed().ok()
@@ -98,12 +101,26 @@ fn index_key(namespace: &str, held: &Exclusive) -> Arc<str> {
     })
 }
 
+/// Paths can lie in each other, so all those of a node have one key.
+fn data_key(namespace: &str, node: &str, data: &Path) -> Arc<str> {
+    match claim_of(data) {
+        Some(claim) => index_key(namespace, &Exclusive::NodeClaim(claim.to_owned())),
+        None => Arc::from(format!("/{node}")),
+    }
+}
+
 fn index_keys(record: &Record) -> Vec<Arc<str>> {
     let is_live = Outline::of(record).is_some_and(|outline| outline.may_be_unique && holder(&outline).is_some());
     let Some(pod) = is_live.then(|| record.typed::<Pod>().ok()).flatten() else { return Vec::new() };
     let mut held = uniqueness::exclusives(&pod, |_| None);
     held.retain(|held| !matches!(held, Exclusive::Identity(_)));
-    held.iter().map(|held| index_key(&record.key().object.namespace, held)).collect()
+    let namespace = &record.key().object.namespace;
+    let mut keys: BTreeSet<Arc<str>> = held.iter().map(|held| index_key(namespace, held)).collect();
+    if let Some(spec) = writers::spec(record) {
+        let node = spec["nodeName"].as_str().unwrap_or_default();
+        keys.extend(written(&spec).iter().map(|data| data_key(namespace, node, data)));
+    }
+    keys.into_iter().collect()
 }
 
 /// Finds the twins of Pods.
@@ -130,6 +147,7 @@ impl Twins {
             let (holder, pod) = (holder(&outline)?, record.typed::<Pod>().ok()?);
             let held = exclusives(picture, &pod);
             let twin = held.iter().find_map(|held| self.twin(picture, record, holder, held));
+            let twin = twin.or_else(|| self.other_writer(picture, record, holder));
             let why = twin.or_else(|| former_twin(picture, &pod, holder.node, &held, &awaited()))?;
             Some((record.uid().to_owned(), why))
         };
@@ -151,6 +169,23 @@ impl Twins {
             let (name, node) = (&other.key().object.name, &outline.node_name);
             held.blocks(own, other_holder)
                 .then(|| format!("the Pod {name} on node {node} also has {held}, and has not ended"))
+        })
+    }
+
+    /// A Pod that has started was allowed to, so every later writer has waited for it or shares with it.
+    fn other_writer(&self, picture: &Picture, pod: &Record, own: Holder<'_>) -> Option<String> {
+        if own.has_started || barque_faults::bug(Bug::TwinStartsEarly) {
+            return None;
+        }
+        let writer = writers::writer(picture, pod)?;
+        let keys: BTreeSet<Arc<str>> =
+            writer.data.iter().map(|data| data_key(&writer.namespace, own.node, data)).collect();
+        let others = keys.iter().flat_map(|key| self.holders.lookup(&picture.view, picture, key));
+        others.filter(|other| other.uid() != pod.uid()).find_map(|other| {
+            let outline = Outline::of(&other)?;
+            let is_abandoned = is_abandoned(picture, &other.key().object.namespace, &outline.metadata);
+            let rival = Rival { pod: &other, node: &outline.node_name, is_abandoned };
+            writers::why_held(picture, &writer, own.node, rival)
         })
     }
 }

@@ -107,3 +107,76 @@ async fn fenced_replicas_start_together_unless_one_is_about_to_end() {
         assert_eq!(held(&Twins::new(false), &store, 0), if waits { vec!["new"] } else { vec![] }, "{case}");
     }
 }
+
+/// The Deployment `NAMESPACE/NAME` and its Pod, which write to a claim or to an absolute path.
+async fn put_service(store: &MemoryStore, id: &str, data: &str, annotations: &Value, node: &str, phase: &str) {
+    let (namespace, name) = id.split_once('/').unwrap();
+    let volume = if data.starts_with('/') {
+        json!({"name": "v", "hostPath": {"path": data}})
+    } else {
+        json!({"name": "v", "persistentVolumeClaim": {"claimName": data}})
+    };
+    let container = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+    let spec = json!({"nodeName": node, "containers": [container], "volumes": [volume]});
+    let metadata = |annotations: &Value, owner: &str| {
+        let owner = json!({"apiVersion": "apps/v1", "kind": owner, "name": name, "uid": id, "controller": true});
+        json!({"name": name, "namespace": namespace, "uid": id, "annotations": annotations, "ownerReferences": [owner]})
+    };
+    let deployment = json!({"metadata": metadata(annotations, "None"), "spec": {"template": {"spec": spec}}});
+    put(store, "deployments.apps", deployment).await;
+    put(store, "replicasets.apps", json!({"metadata": metadata(&json!({}), "Deployment")})).await;
+    let metadata = metadata(&json!({uniqueness::ANNOTATION: id}), "ReplicaSet");
+    put(store, "pods", json!({"metadata": metadata, "spec": spec, "status": {"phase": phase}})).await;
+}
+
+fn guards(data: &str, sharers: &[&str]) -> Value {
+    json!({uniqueness::writers::WRITERS: json!({data: sharers}).to_string()})
+}
+
+#[tokio::test]
+async fn a_second_writer_waits_whatever_it_is_called() {
+    let (none, shares) = (json!({}), json!({uniqueness::writers::SHARES_DATA: "true"}));
+    for (case, (first, of_first), (id, data, own, node), waits) in [
+        ("renamed", ("c", none.clone()), ("shop/new", "c", guards("c", &[]), "a"), true),
+        ("on another node", ("c", none.clone()), ("shop/new", "c", guards("c", &[]), "b"), true),
+        ("only the first guards", ("c", guards("c", &[])), ("shop/new", "c", none.clone(), "a"), true),
+        ("both are from before the records", ("c", none.clone()), ("shop/new", "c", none.clone(), "a"), false),
+        ("a later sharer", ("c", guards("c", &[])), ("shop/new", "c", guards("c", &["db"]), "a"), false),
+        ("it shares with all", ("c", guards("c", &[])), ("shop/new", "c", shares.clone(), "a"), false),
+        ("the first shares with all", ("c", shares), ("shop/new", "c", guards("c", &[]), "a"), false),
+        ("another namespace's claim", ("c", none.clone()), ("blog/new", "c", guards("c", &[]), "a"), false),
+        ("a path above", ("/srv/db", none.clone()), ("blog/new", "/srv", guards("/srv", &["db"]), "a"), true),
+        ("another node's path", ("/srv", none.clone()), ("blog/new", "/srv", guards("/srv", &[]), "b"), false),
+        ("a path beside", ("/srv/db", none.clone()), ("blog/new", "/srv/d", guards("/srv/d", &[]), "a"), false),
+    ] {
+        let (store, twins) = (MemoryStore::default(), Twins::new(false));
+        put_service(&store, "shop/db", first, &of_first, "a", "Running").await;
+        put_service(&store, id, data, &own, node, "Pending").await;
+        assert_eq!(held(&twins, &store, 0), if waits { vec![id] } else { vec![] }, "{case}");
+        put_service(&store, "shop/db", first, &of_first, "a", "Failed").await;
+        assert!(held(&twins, &store, 0).is_empty(), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_writer_that_a_prune_or_rollback_has_replaced_ends_first() {
+    for (case, uid) in [("its Deployment is gone", "another"), ("that no longer has the volume", "shop/db")] {
+        let store = MemoryStore::default();
+        put_service(&store, "shop/db", "c", &json!({}), "a", "Running").await;
+        put_service(&store, "shop/new", "c", &json!({}), "a", "Pending").await;
+        let metadata = json!({"name": "db", "namespace": "shop", "uid": uid});
+        put(&store, "deployments.apps", json!({"metadata": metadata, "spec": {"template": {"spec": {}}}})).await;
+        assert_eq!(held(&Twins::new(false), &store, 0), ["shop/new"], "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_pod_learns_nothing_of_another_namespace() {
+    let store = MemoryStore::default();
+    put_service(&store, "hidden/hidden", "/srv/hidden", &json!({}), "a", "Running").await;
+    put_service(&store, "blog/files", "/srv", &guards("/srv", &[]), "a", "Pending").await;
+    let picture = Picture::of(store.view());
+    let holds = Twins::new(false).holds(&picture, picture.list("pods", None), || Vec::<String>::new().into());
+    let why = &holds["blog/files"];
+    assert!(why.contains("/srv") && why.contains("x-shares-data") && !why.contains("hidden"), "{why}");
+}

@@ -30,6 +30,8 @@ use crate::usage::UsageTable;
 const CHANGES_PER_READ: usize = 4_096;
 /// Storage name of Nodes.
 pub const NODES: &str = "nodes";
+/// Storage name of Deployments, which say who may share a Pod's data.
+const DEPLOYMENTS: &str = "deployments.apps";
 /// Storage names of what nodes need that lead traffic to Services.
 const SERVICES: [&str; 2] = ["services", "endpointslices.discovery.k8s.io"];
 
@@ -202,7 +204,7 @@ impl Active {
         let view = Arc::clone(self.context.store.view());
         let resources: Vec<&str> = AssignmentIndex::RESOURCES
             .into_iter()
-            .chain([NODES])
+            .chain([NODES, DEPLOYMENTS])
             .chain(SERVICES)
             .chain(NetworkIndex::RESOURCES)
             .collect();
@@ -249,7 +251,7 @@ impl Active {
                 usage.forget(&event.record.key().object.name);
             }
         })?;
-        if snapshot.changed(PODS).max(snapshot.changed(NODES)) > seen {
+        if [PODS, NODES, DEPLOYMENTS].into_iter().any(|resource| snapshot.changed(resource) > seen) {
             self.wake_holding();
         }
         Some(target.max(seen))

@@ -4,6 +4,7 @@
 mod mobility;
 #[cfg(test)]
 mod tests;
+pub mod writers;
 
 use std::collections::BTreeMap;
 use std::fmt;
