@@ -255,6 +255,24 @@ pub fn optional_builds(input: &Input, files: &dyn Files, options: &Options) -> R
     Ok(project.services()?.iter().filter_map(|(name, service)| OptionalBuild::of(files, name, service)).collect())
 }
 
+/// The Kubernetes names of the services whose profiles are not active.
+///
+/// # Errors
+/// When a file is missing or malformed.
+pub fn inactive_services(input: &Input, files: &dyn Files, options: &Options) -> Result<BTreeSet<String>, Error> {
+    let (log, images, choices) = (node::Log::new(&options.waived), Images::default(), Choices::default());
+    let (document, variables) = load::load(input, files, &log)?;
+    let root = node::Node::root(&document, &log);
+    let project = project::Project::new(root, input, &variables, files, options, &images, &choices)?;
+    let mut inactive = BTreeSet::new();
+    for (name, service) in project.root.get("services").entries()? {
+        if !project.is_active(&service)? {
+            inactive.insert(project::object_name(name));
+        }
+    }
+    Ok(inactive)
+}
+
 /// How to make the builds of a conversion, in an order in which each finds the images of the others.
 ///
 /// # Errors

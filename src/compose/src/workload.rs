@@ -169,6 +169,9 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     if !project.images.is_unsafe_to_restart(name) {
         metadata["annotations"][DESCRIPTION] = json!(json!(project.images.image(name)).to_string());
     }
+    if service.get("x-shares-data").flag()? == Some(true) {
+        metadata["annotations"][uniqueness::writers::SHARES_DATA] = json!("true");
+    }
     if is_recorded {
         metadata["annotations"][UNKNOWN_KEYS] = json!(json!(service.log.unknown_paths()).to_string());
     }

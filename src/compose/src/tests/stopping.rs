@@ -43,6 +43,13 @@ fn a_single_service_that_writes_data_is_unique() {
 }
 
 #[test]
+fn sharing_data_restarts_nothing() {
+    let (plain, sharing) = (converted("volumes: ['v:/v']"), converted("volumes: ['v:/v'], x-shares-data: true"));
+    assert_eq!(sharing.template(), plain.template());
+    assert_eq!(sharing.find("Deployment", "web")["metadata"]["annotations"]["barque.dev/shares-data"], "true");
+}
+
+#[test]
 fn a_unique_service_never_starts_first() {
     for (volume, replicas, expected) in
         [("v:/v", 1, "Recreate"), ("v:/v", 2, "RollingUpdate"), ("/run/a.sock:/a.sock", 1, "RollingUpdate")]

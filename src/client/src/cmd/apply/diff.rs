@@ -42,7 +42,7 @@ pub struct Differs;
 
 /// Runs the command.
 pub async fn run(args: DiffArgs) -> Result<(), Box<dyn Error>> {
-    let mut sources = Sources::read(&args.sources, true)?;
+    let mut sources = Sources::read(&args.sources, true, args.request.prune)?;
     let clusters = Cluster::open_all(&args.remote)?;
     sources.prepare(&clusters, false).await?;
     let key = World::system().new_uid();

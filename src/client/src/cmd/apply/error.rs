@@ -61,6 +61,11 @@ pub enum ApplyError {
     NeedsCluster,
     #[error("nothing was applied: services.{service} has no image here or in the cluster; apply without --no-build")]
     NotBuilt { service: String },
+    #[error(
+        "nothing was applied: {service} would wait for {orphan}, which is no longer in the files and also writes to \
+         {data}. To replace {orphan}, pass --prune. To run both, put it back into the files"
+    )]
+    SecondWriter { service: String, orphan: String, data: String },
     #[error("--no-cache, --build and --no-build need a Compose file")]
     NothingToBuild,
     #[error("--env-file, --profile, --waive and --registry need a Compose file")]

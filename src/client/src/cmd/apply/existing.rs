@@ -60,6 +60,23 @@ pub async fn read_live(remote: &Remote, conversion: &Conversion) -> Result<Live,
     Ok(Live { images: Images::of(&found, &pods, &claims), workloads: newest.collect(), pods, claims })
 }
 
+/// The Deployments and DaemonSets in the project's namespace. `None` if the user may not list its Deployments.
+pub async fn read_lasting(remote: &Remote, conversion: &Conversion) -> Result<Option<Vec<Value>>, RemoteError> {
+    let (namespace, mut found) = (scope(conversion).0, Vec::new());
+    for (kind, resource) in [("Deployment", "deployments"), ("DaemonSet", "daemonsets")] {
+        let workloads = match list(remote, &format!("/apis/apps/v1/namespaces/{namespace}/{resource}")).await {
+            Err(RemoteError::Refused { code: 403, .. }) if kind == "Deployment" => return Ok(None),
+            Err(RemoteError::Refused { code: 403, .. }) => continue,
+            workloads => workloads?,
+        };
+        for mut workload in workloads.into_iter().filter(|it| it["metadata"]["deletionTimestamp"].is_null()) {
+            workload["kind"] = json!(kind);
+            found.push(workload);
+        }
+    }
+    Ok(Some(found))
+}
+
 /// Names the services that were scaled to 0 and stay so. An apply must not start them: their data may be under repair.
 pub fn warn_of_stopped(cluster: &Cluster, drafts: &[Value], live: &[Value]) {
     for workload in live.iter().filter(|workload| stays_stopped(workload, drafts)) {

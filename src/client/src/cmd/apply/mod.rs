@@ -18,6 +18,7 @@ mod move_in;
 mod neighbours;
 mod nodes;
 mod old_agents;
+mod orphans;
 mod pins;
 mod programs;
 mod project;
@@ -29,6 +30,7 @@ mod sources;
 mod tags;
 mod targets;
 mod tidy;
+mod writers;
 
 use barque_admin::remote::RemoteArgs;
 use barque_admin::routes::releases::RevisionId;
@@ -105,7 +107,7 @@ enum Format {
 pub async fn run(args: ApplyArgs) -> Result<(), ApplyError> {
     let dry_run = args.dry_run.is_some();
     let has_cluster = args.output != Format::Yaml || dry_run;
-    let mut sources = Sources::read(&args.sources, has_cluster)?;
+    let mut sources = Sources::read(&args.sources, has_cluster, args.request.prune)?;
     if !has_cluster {
         // Whoever applies the manifests needs their images.
         sources.prepare(&[], true).await?;

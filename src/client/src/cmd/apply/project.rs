@@ -13,7 +13,7 @@ use barque_api::compose::Image;
 use barque_api::validation::Fields as _;
 use barque_compose::{
     Choices, Conversion, Images, Input, OptionalBuild, Options, Recipe, Volumes, Warning, convert_with_choices,
-    optional_builds, recipes, volumes,
+    inactive_services, optional_builds, recipes, volumes,
 };
 use barque_images::Reference;
 use barque_images::shipped::Name;
@@ -27,10 +27,11 @@ use super::data::{self, Data, Subject};
 use super::error::{ApplyError, MoveError, unreadable};
 use super::existing::Live;
 use super::nodes::{Nodes, selected_architecture};
+use super::orphans::{Survey, is_service};
 use super::shipping::Shipper;
 use super::tags::{Lookup, tag};
 use super::targets::{DEFAULT_PLATFORM, Destination, Targets};
-use super::{containers, existing, images};
+use super::{containers, existing, images, writers};
 use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::files::{ProjectDirectory, label};
 use crate::cmd::image::local::has_docker;
@@ -366,6 +367,36 @@ impl Project {
             images::inspect(remote, self.namespace(), &inspections, &mut images).await?;
         }
         Ok(images)
+    }
+
+    /// Records who may write to the services' data, and names the services that stay behind.
+    /// `manifests` are the other objects of the apply.
+    pub async fn guard_data(
+        &self,
+        cluster: &Cluster,
+        conversion: &mut Conversion,
+        manifests: &[Value],
+        prunes: bool,
+    ) -> Result<(), ApplyError> {
+        let inactive = inactive_services(&self.input, &self.directory, &self.options)?;
+        let live = existing::read_lasting(&cluster.remote, conversion).await?.unwrap_or_else(|| {
+            cluster.note("Warning: you may not list Deployments, so every service counts as a new writer of its data");
+            Vec::new()
+        });
+        let (project, objects) = (conversion.project.as_str(), &mut conversion.converted.objects);
+        let own: Vec<Value> = live.iter().filter(|workload| is_service(workload, project)).cloned().collect();
+        writers::record(objects, &own, &inactive);
+        let is_applied = |workload: &Value| {
+            let mut applied = objects.iter().chain(manifests);
+            applied
+                .any(|new| new["kind"] == workload["kind"] && new["metadata"]["name"] == workload["metadata"]["name"])
+        };
+        let others: Vec<&Value> = live.iter().filter(|workload| !is_applied(workload)).collect();
+        let survey = Survey { project, objects, others: &others, inactive: &inactive, prunes };
+        for warning in survey.warnings()? {
+            cluster.note(format!("Warning: {warning}"));
+        }
+        Ok(())
     }
 
     /// Tells a user who may expect another namespace. It comes before anything that could be refused there.

@@ -33,7 +33,7 @@ pub struct RequestArgs {
     release: Option<(Option<String>, String)>,
     /// Delete the release's objects that the files no longer have, except those that hold data.
     #[arg(long)]
-    prune: bool,
+    pub(super) prune: bool,
 }
 
 fn release_name(text: &str) -> Result<(Option<String>, String), &'static str> {

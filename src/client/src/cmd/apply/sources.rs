@@ -163,10 +163,11 @@ pub struct Sources {
     project: Option<Project>,
     delivery: Delivery,
     repeat: Repeat,
+    prunes: bool,
 }
 
 impl Sources {
-    pub fn read(args: &SourceArgs, has_cluster: bool) -> Result<Self, ApplyError> {
+    pub fn read(args: &SourceArgs, has_cluster: bool, prunes: bool) -> Result<Self, ApplyError> {
         let (mut manifests, compose) = if args.filename.is_empty() { find_project(args) } else { read_files(args) }?;
         manifests = manifests.without_other_hooks();
         let project = Project::convert(&args.compose, args.namespace.clone(), &compose, has_cluster)?;
@@ -202,7 +203,7 @@ impl Sources {
             }
         }
         let repeat = args.repeat(project.as_ref(), &compose);
-        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery), repeat })
+        Ok(Self { manifests, project, delivery: Delivery::new(&args.delivery), repeat, prunes })
     }
 
     /// `None` if there is none, or if there are manifests too.
@@ -270,6 +271,9 @@ impl Sources {
             (None, None) => None,
         };
         if let Some((project, mut conversion)) = self.project.as_ref().zip(conversion) {
+            if let Some(cluster) = cluster {
+                project.guard_data(cluster, &mut conversion, &manifests.objects, self.prunes).await?;
+            }
             if let Some(cluster) = cluster.filter(|_| !project.moves_in()) {
                 let (objects, command) = (&mut conversion.converted.objects, self.move_in_command(cluster));
                 let guard = Guard { is_waived: project.is_waived(WAIVER), dry_run, command: &command };

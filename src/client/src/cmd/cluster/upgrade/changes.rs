@@ -618,6 +618,17 @@ pub const CHANGES: &[Change] = &[
         ),
         remedy: Sentence::new("`{}` shows each such copy, with the command that deletes it", &["barque volume list"]),
     },
+    Change {
+        code: "OneWriterOfData",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "A new single Compose service waits while one that is not in its file writes to its volume or bind \
+                 mount. An apply that would leave such a service of its project behind is refused.",
+        ),
+        remedy: Sentence::text("pass --prune after a rename, or set x-shares-data: true on one of the two services"),
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {

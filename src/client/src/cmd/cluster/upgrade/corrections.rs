@@ -32,6 +32,7 @@ const CORRECTIONS: &[(&str, &str)] = &[
         "CopiesAreKept",
         "a failed restore destroyed the former data, and a stale directory was served as the current one",
     ),
+    ("OneWriterOfData", "a renamed database ran twice on one directory, and lost committed rows"),
 ];
 
 /// Whether it comes with the options of new clusters, and stays away while they are off or unset.
