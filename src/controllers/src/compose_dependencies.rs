@@ -2,7 +2,8 @@
 //! waits for have started, are healthy, or have completed.
 //!
 //! Only the first Pods of a template wait. Their ReplicaSet or ControllerRevision is then
-//! labelled, so that neither a failover nor a rollback depends on other services.
+//! labelled, so that neither a failover nor a rollback depends on other services. A restart makes a new template,
+//! which waits for services again, but not for a Job that has failed or is gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +18,15 @@ use barque_runtime::{
 };
 use serde_json::{Value, json};
 
+use crate::compose_completions::{self, WORKLOAD};
 use crate::history::{HASH_LABEL, REVISIONS};
 use crate::indexes::{Indexes, Typed};
 use crate::{patch, pods};
 
 /// The gate, and the Pod's annotation with its conditions: `db=healthy,migrate=completed`.
 const DEPENDS_ON: &str = "barque.dev/depends-on";
-/// The annotation of a Service that names its workload: `deployment/db`.
-const WORKLOAD: &str = "barque.dev/workload";
+/// The annotations with which `barque restart` and kubectl make a new template.
+const RESTARTS: [&str; 2] = ["barque.dev/restarted-at", "kubectl.kubernetes.io/restartedAt"];
 /// A label, since `kubectl rollout undo` would copy an annotation to the Deployment, and so to later ReplicaSets.
 const MET: &str = "barque.dev/dependencies-met";
 /// Tells the agent that a Pod did not wait, so that it retries early failures.
@@ -66,6 +68,16 @@ impl ComposeDependencies {
         Some((REPLICA_SETS, Arc::clone(set)))
     }
 
+    /// Whether a template only restarts another of its workload, whose conditions were met.
+    fn is_restart(&self, picture: &Picture, template: &Object) -> bool {
+        let Some(owner) = template.controller() else { return false };
+        let sets = self.0.replica_sets_managed_by(picture, &owner.uid).into_iter().map(|set| set.record);
+        let revisions = self.0.revisions_managed_by(picture, &owner.uid).into_iter().map(|revision| revision.record);
+        let own = without_restarts(template);
+        sets.chain(revisions)
+            .any(|other| other.object().label(MET).is_some() && without_restarts(other.object()) == own)
+    }
+
     /// `None` if the workload, such as `job/migrate-1`, does not exist.
     fn progress(&self, picture: &Picture, namespace: &str, reference: &str) -> Option<Progress> {
         let (kind, name) = reference.split_once('/')?;
@@ -104,14 +116,19 @@ impl ComposeDependencies {
         Some(Progress { started, healthy: healthy && !stopped, completed, failed, stopped })
     }
 
-    /// Checks one entry of the annotation.
-    fn obstacle(&self, picture: &Picture, namespace: &str, entry: &str) -> Option<Obstacle> {
+    /// Checks one entry of the annotation. See [`Self::is_restart`].
+    fn obstacle(&self, picture: &Picture, namespace: &str, entry: &str, is_restart: bool) -> Option<Obstacle> {
         let (service, condition) = entry.split_once('=').unwrap_or((entry, "started"));
         let record = picture.find("services", namespace, service);
         let Some(workload) = record.and_then(|record| record.object().annotation(WORKLOAD)) else {
             return Some(Obstacle::Broken(format!("Waiting for {service}, which does not exist; apply the project")));
         };
         let Some(progress) = self.progress(picture, namespace, workload) else {
+            let has_completed =
+                record.is_some_and(|record| compose_completions::completed(record.object()).contains(&workload));
+            if has_completed || (is_restart && workload.starts_with("job/")) {
+                return None;
+            }
             return Some(Obstacle::Broken(format!("Waiting for {workload}, which does not exist; apply the project")));
         };
         let (is_met, goal) = match condition {
@@ -121,16 +138,29 @@ impl ComposeDependencies {
             "finished" => (progress.completed || progress.failed, "finish"),
             _ => return Some(Obstacle::Broken(format!("Unknown condition {condition:?} in {DEPENDS_ON}"))),
         };
-        if is_met {
+        if is_met || (is_restart && progress.failed) {
             None
         } else if progress.failed {
-            Some(Obstacle::Broken(format!("Waiting for {workload}, which has failed; delete it and apply again")))
+            Some(Obstacle::Broken(format!(
+                "Waiting for {workload}, which has failed; the next barque apply retries it"
+            )))
         } else if progress.stopped {
             Some(Obstacle::Broken(awaits_stopped(namespace, workload.trim_start_matches("deployment/"))))
         } else {
             Some(Obstacle::Pending(format!("Waiting for {service} to {goal}")))
         }
     }
+}
+
+/// The Pod template of a ReplicaSet or ControllerRevision, without what a restart changes.
+fn without_restarts(holder: &Object) -> Value {
+    let template = holder.get(&["spec", "template"]).or_else(|| holder.get(&["data", "spec", "template"]));
+    let mut template = Object::from_value(template.cloned().unwrap_or_default()).unwrap_or_default();
+    template.remove(&["metadata", "labels", "pod-template-hash"]);
+    for annotation in RESTARTS {
+        template.remove(&["metadata", "annotations", annotation]);
+    }
+    Value::Object(template.0)
 }
 
 /// Whether a workload was scaled to 0 by something other than an apply. As in Compose, nothing waits for a service
@@ -206,7 +236,9 @@ impl Controller for ComposeDependencies {
             open["metadata"]["annotations"] = json!({REPLACEMENT: "true"});
         } else {
             let entries = pod.annotation(DEPENDS_ON).unwrap_or_default().split(',').filter(|entry| !entry.is_empty());
-            let obstacles = entries.filter_map(|entry| self.obstacle(&context.picture, &key.namespace, entry));
+            let picture = &context.picture;
+            let is_restart = template.as_ref().is_some_and(|(_, template)| self.is_restart(picture, template.object()));
+            let obstacles = entries.filter_map(|entry| self.obstacle(picture, &key.namespace, entry, is_restart));
             if let Some(obstacle) = obstacles.min_by_key(|it| matches!(it, Obstacle::Pending(_))) {
                 return wait(record, obstacle);
             }
@@ -222,8 +254,49 @@ impl Controller for ComposeDependencies {
 
 #[cfg(test)]
 mod tests {
+    use barque_runtime::DeleteOptions;
+
     use super::*;
+    use crate::compose_completions::ComposeCompletions;
     use crate::testing::Cluster;
+
+    #[test]
+    fn nothing_waits_for_a_job_that_has_completed_and_no_restart_for_one_that_has_failed() {
+        for (outcome, expected) in [("Complete", [false, false]), ("Failed", [true, false])] {
+            let mut cluster = Cluster::with(|_| vec![Arc::new(ComposeCompletions) as Arc<dyn Controller>]);
+            let metadata =
+                json!({"name": "migrate", "namespace": "default", "annotations": {WORKLOAD: "job/migrate-1"}});
+            cluster.create("services", json!({"metadata": metadata}));
+            let spec = json!({"template": {"metadata": {"labels": {"app.kubernetes.io/name": "migrate"}}}});
+            let metadata = json!({"name": "migrate-1", "namespace": "default"});
+            cluster.create("jobs.batch", json!({"metadata": metadata, "spec": spec}));
+            let status = json!({"conditions": [{"type": outcome, "status": "True"}]});
+            cluster.patch_status("jobs.batch", "default", "migrate-1", status);
+            cluster.settle();
+            let waits = |cluster: &Cluster| {
+                let (controller, picture) = (ComposeDependencies(Arc::default()), cluster.context().picture);
+                [false, true].map(|is_restart| {
+                    controller.obstacle(&picture, "default", "migrate=completed", is_restart).is_some()
+                })
+            };
+            assert_eq!(waits(&cluster), expected, "{outcome}");
+            cluster.delete("jobs.batch", "default", "migrate-1", DeleteOptions::default());
+            assert_eq!(waits(&cluster), expected, "{outcome}, and deleted");
+        }
+    }
+
+    #[test]
+    fn a_restart_differs_from_its_template_only_by_its_stamp() {
+        let set = |image: &str, annotation: &str| {
+            let annotations = json!({DEPENDS_ON: "migrate=completed", annotation: "1"});
+            let metadata = json!({"labels": {"pod-template-hash": annotation}, "annotations": annotations});
+            let template = json!({"metadata": metadata, "spec": {"containers": [{"image": image}]}});
+            without_restarts(&Object::from_value(json!({"spec": {"template": template}})).unwrap())
+        };
+        assert_eq!(set("web:1", RESTARTS[0]), set("web:1", RESTARTS[1]));
+        assert_ne!(set("web:1", RESTARTS[0]), set("web:2", RESTARTS[0]));
+        assert_ne!(set("web:1", RESTARTS[0]), set("web:1", "barque.io/compose-checksum"));
+    }
 
     #[test]
     fn a_service_without_replicas_is_healthy_only_if_its_file_says_so() {
@@ -241,6 +314,7 @@ mod tests {
                 &cluster.context().picture,
                 "default",
                 &format!("db={condition}"),
+                false,
             );
             assert_eq!(
                 obstacle.map(|it| matches!(it, Obstacle::Broken(_))),

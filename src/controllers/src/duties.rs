@@ -19,6 +19,7 @@ use crate::autoscaler::{AutoscalerController, AutoscalerOptions, NoOutsideMetric
 use crate::binder::VolumeBinder;
 use crate::bootstrap_tokens::{ClusterInfoSigner, TokenCleaner};
 use crate::certificates::{Approving, CertificateAuthority, Cleaner, Signing};
+use crate::compose_completions::ComposeCompletions;
 use crate::compose_dependencies::ComposeDependencies;
 use crate::crd::DefinitionController;
 use crate::cronjob::CronJobController;
@@ -315,7 +316,10 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
     add("volumeattributesclass-protection", Box::new(|| vec![Arc::new(ClassProtection)]));
     add("bootstrap-signer", Box::new(|| vec![Arc::new(ClusterInfoSigner)]));
     add("token-cleaner", Box::new(|| vec![Arc::new(TokenCleaner)]));
-    add("compose-dependencies", sharing(&indexes, |indexes| vec![Arc::new(ComposeDependencies(indexes))]));
+    add(
+        "compose-dependencies",
+        sharing(&indexes, |indexes| vec![Arc::new(ComposeDependencies(indexes)), Arc::new(ComposeCompletions)]),
+    );
     if let Some(usage) = options.usage {
         let (judge, registry, outside) = (options.autoscaler, options.registry, options.outside_metrics);
         let make = move || {

@@ -14,6 +14,7 @@ mod binder;
 mod bootstrap_tokens;
 mod certificates;
 mod clock;
+mod compose_completions;
 mod compose_dependencies;
 #[cfg(test)]
 mod crash_tests;

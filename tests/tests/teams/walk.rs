@@ -15,7 +15,7 @@ use super::{RBAC, deployment, expect, ingress, ingresses, pod, send};
 /// A team may set these, without the domain. They act on its own objects only.
 const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-after backup-before backup-command \
     backup-container backup-every backup-file backup-keep backup-keep-days backup-volume compose-checksum confined \
-    dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
+    completed-jobs dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
     one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
     configuration restart-on-change hook-run former-hook shared-paths inputs pinned-images writers shares-data \
