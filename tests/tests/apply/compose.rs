@@ -78,3 +78,52 @@ async fn the_job_of_a_changed_task_goes_with_its_revision() {
     let revisions = items(history).await;
     assert_eq!(revisions.as_array().unwrap().iter().filter_map(|it| it["revision"].as_u64()).max(), Some(13));
 }
+
+/// Keeps out a service with a volume that was stopped for a migration, and stayed down when that failed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_migration_leaves_the_old_version_and_is_retried() {
+    let cluster = Cluster::start(Options::simulated(1)).await;
+    cluster.await_nodes(1).await;
+    let client = cluster.client();
+    let deploy = async |version: u32, code: &str, volumes: &[&str]| {
+        let image = format!("shop:{version}");
+        let annotations = json!({"simulated.barque.io/run-seconds": "0", "simulated.barque.io/exit-code": code});
+        let awaits = json!({"migrate": {"condition": "service_completed_successfully"}});
+        let services = json!({
+            "migrate": {"image": image, "annotations": annotations, "volumes": volumes},
+            "web": {"image": image, "x-image-volumes": false, "depends_on": awaits, "volumes": ["uploads:/uploads"]},
+        });
+        let file = json!({"name": "shop", "services": services, "volumes": {"uploads": {}}}).to_string();
+        let mut command = Command::new(process::barque());
+        command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
+        command.args(["apply", "-f", "-", "--skip-image-check"]);
+        let output = process::run(command, file.as_bytes(), DEADLINE).await.unwrap();
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let get = async |path: &str| client.get(path).await.unwrap().expect(200).json();
+    let web = async || get("/apis/apps/v1/namespaces/shop/deployments/web").await["spec"].take();
+    let jobs = async || get("/apis/batch/v1/namespaces/shop/jobs").await["items"].as_array().unwrap().clone();
+    let succeeds = |(is_applied, stderr): (bool, String)| assert!(is_applied, "{stderr}");
+
+    succeeds(deploy(1, "0", &[]).await);
+    let old = web().await;
+    let mut attempts = Vec::new();
+    for _ in 0..2 {
+        let (is_applied, stderr) = deploy(2, "1", &[]).await;
+        assert!(!is_applied && stderr.contains("The rest of the release was not applied"), "{stderr}");
+        assert_eq!(web().await, old);
+        let failed = jobs().await.into_iter().find(|job| job["status"]["failed"] == 1).unwrap();
+        attempts.push(failed["metadata"]["uid"].clone());
+    }
+    assert_ne!(attempts[0], attempts[1]);
+
+    succeeds(deploy(3, "0", &[]).await);
+    assert_ne!(web().await, old);
+    assert!(jobs().await.iter().all(|job| job["status"]["failed"] != 1));
+    let (is_applied, stderr) = deploy(3, "0", &[]).await;
+    assert!(is_applied && stderr.contains(", unchanged") && !stderr.contains("runs first"), "{stderr}");
+
+    // This one needs the volume, so the transaction creates it.
+    let (is_applied, stderr) = deploy(4, "0", &["uploads:/uploads"]).await;
+    assert!(is_applied && !stderr.contains("runs first"), "{stderr}");
+}

@@ -2,6 +2,7 @@
 
 use barque_admin::call::Options;
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::escape;
 use barque_api::validation::Fields as _;
 use barque_compose::{Classes, Conversion, Existing, Images, PER_NODE_VOLUMES, holds_data};
 use barque_process::errln;
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 use super::containers;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::hooks::client::Client;
+use crate::cmd::release::hooks::inputs::namespace_of;
 use crate::cmd::remedy::Remedy;
 
 const CONCURRENCY: usize = 8;
@@ -129,6 +131,20 @@ pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<(Existing,
         existing.jobs = staying.filter_map(|job| job["name"].as_str()).map(str::to_owned).collect();
     }
     Ok((existing, classes, claims))
+}
+
+/// The live Jobs of the same task as `job`, with any name.
+pub async fn read_jobs_of_task(remote: &Remote, namespace: &str, job: &Value) -> Result<Vec<Value>, RemoteError> {
+    let task = |job: &Value| {
+        let labels = &job["spec"]["template"]["metadata"]["labels"];
+        ["app.kubernetes.io/part-of", "app.kubernetes.io/name"].map(|key| labels[key].as_str().map(str::to_owned))
+    };
+    let own = task(job);
+    let [Some(project), Some(_)] = &own else { return Ok(Vec::new()) };
+    let (namespace, project) = (escape(namespace_of(job, namespace)), escape(project));
+    let path =
+        format!("/apis/batch/v1/namespaces/{namespace}/jobs?labelSelector=app.kubernetes.io%2Fpart-of%3D{project}");
+    Ok(list(remote, &path).await?.into_iter().filter(|other| task(other) == own).collect())
 }
 
 /// The Services in the project's namespace, and whether that is a team's. The apply reports a lack of rights.

@@ -2,9 +2,12 @@
 //!
 //! A Job that runs first is a member of the release, whose transaction finds it unchanged. It stays, as the record
 //! that it has run. Hooks are no members: the revision records their manifests and outcomes.
+//!
+//! A manifest's annotation says that a Job runs first. For Compose's Jobs, [`super::migrations`] decides.
 
 use std::collections::BTreeSet;
 
+use barque_admin::call::CallError;
 use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_api::Object;
 use barque_api::hooks::{self, Run, accompanies, entries, is_hook, name};
@@ -14,10 +17,11 @@ use barque_process::err;
 use barque_store::Key;
 use serde_json::{Value, json};
 
-use super::chart_secrets;
 use super::error::ApplyError;
+use super::migrations::{Change, Graph, is_compose_job};
 use super::request::{self, Request, Response};
 use super::sources::{Manifests, is_first_job};
+use super::{chart_secrets, data, existing};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::client::Client;
@@ -127,6 +131,13 @@ pub fn changes_objects(applied: &Applied) -> bool {
     !applied.pruned.is_empty() || applied.items.iter().any(|item| item.result != "unchanged")
 }
 
+fn before_transaction(error: HookError) -> ApplyError {
+    match error {
+        HookError::Stopped { task, outcome, logs, .. } => ApplyError::FirstJob { job: task, outcome, logs },
+        other => other.into(),
+    }
+}
+
 /// An apply with its hooks set apart.
 pub struct Plan {
     pub members: Manifests,
@@ -134,17 +145,27 @@ pub struct Plan {
     runs: Vec<Run>,
     /// The newest revision has recorded other hooks.
     changes_hooks: bool,
+    /// The members that precede the transaction for the sake of Compose's Jobs. See [`Graph::steps`].
+    steps: Vec<Vec<usize>>,
+    /// Compose's awaited Jobs that have failed or are being deleted, and that the transaction creates again.
+    retries: Vec<usize>,
+    /// Why the check that precedes all runs has failed. It is the apply's response, which `-o json` prints.
+    refusal: Option<CallError>,
 }
 
 impl Plan {
+    fn has_record(&self) -> bool {
+        !self.hooks.is_empty() || !self.runs.is_empty() || self.members.has_first_jobs()
+    }
+
     fn is_plain(&self) -> bool {
-        self.hooks.is_empty() && !self.members.has_first_jobs()
+        !self.has_record() && !self.members.has_compose_jobs()
     }
 
     /// What is sent. The record of the hooks comes last, and has no origin.
     pub fn manifests(&self) -> Manifests {
         let mut manifests = self.members.clone();
-        if !self.is_plain() {
+        if self.has_record() {
             manifests.objects.push(json!({"kind": hooks::KIND, "objects": self.hooks, "runs": self.runs}));
         }
         manifests
@@ -177,6 +198,10 @@ impl First<'_> {
 
     fn runner(&self) -> Runner<'_> {
         Runner::new(self.client(), &self.cluster.prefix, self.request.watch.timeout())
+    }
+
+    fn rolls_back(&self) -> bool {
+        self.request.watch.rollback || self.manifests.rollback.is_some()
     }
 
     /// The objects that are no hooks, as the files have them.
@@ -213,17 +238,26 @@ impl First<'_> {
         }
         // The order of the files is no change.
         hooks.sort_by_cached_key(|hook| id(hook, namespace));
-        Ok(Plan { members, hooks, runs: Vec::new(), changes_hooks: false })
+        Ok(Plan {
+            members,
+            hooks,
+            runs: Vec::new(),
+            changes_hooks: false,
+            steps: Vec::new(),
+            retries: Vec::new(),
+            refusal: None,
+        })
     }
 
     /// The members, with the Jobs that run first as they were started. A dry run cannot replace a Job, so there a
     /// changed one keeps its spec.
     async fn started(&self, dry_run: bool) -> Result<Manifests, ApplyError> {
         let (mut members, client) = (self.members(), self.client());
-        for job in members.objects.iter_mut().filter(|object| is_first_job(object)) {
+        let may_run_first = |object: &Value| is_first_job(object) || is_compose_job(object, &self.manifests.objects);
+        for job in members.objects.iter_mut().filter(|object| may_run_first(object)) {
             let Some(live) = client.live(job).await? else { continue };
             *job = as_started(job, &live, self.namespace())?;
-            if dry_run && client.differs(job).await? {
+            if dry_run && is_first_job(job) && client.differs(job).await? {
                 job["spec"] = live["spec"].clone();
             }
         }
@@ -287,6 +321,7 @@ impl First<'_> {
             }
             plan.runs.push(Run::new(job, "run-first", newest + 1));
         }
+        self.decide_migrations(plan, &members, preview, newest + 1).await?;
         if plan.hooks.is_empty() {
             return self.validate(plan).await.map(|()| runner);
         }
@@ -323,6 +358,71 @@ impl First<'_> {
         }
         self.validate(plan).await?;
         Ok(runner)
+    }
+
+    /// Adds Compose's Jobs that run first for `revision`, and those that its transaction retries.
+    async fn decide_migrations(
+        &self,
+        plan: &mut Plan,
+        members: &[Value],
+        preview: &Applied,
+        revision: u64,
+    ) -> Result<(), ApplyError> {
+        let mut graph = Graph::of(members, self.namespace());
+        for ((change, item), object) in graph.changes.iter_mut().zip(&preview.items).zip(members) {
+            // A claim that this command has just filled exists, but nothing holds it.
+            let mut filled = self.manifests.transfers.items.iter().map(|transfer| data::name(&transfer.claim));
+            let is_filled = data::is_claim(object) && filled.any(|claim| claim == data::name(object));
+            *change = if is_filled { Change::Created } else { Change::of(item) };
+        }
+        // An apply that changes nothing has nothing to hold back for a Job that still runs.
+        let is_repeat = graph.changes.iter().all(|change| *change == Change::Unchanged);
+        for &at in &graph.awaited {
+            let Some(live) = self.client().live(&members[at]).await? else { continue };
+            if matches!(state(&live), State::Failed(_)) || !live["metadata"]["deletionTimestamp"].is_null() {
+                plan.members.objects[at]["metadata"]["annotations"][REPLACED] = json!("it has to run again");
+                plan.retries.push(at);
+            } else if is_repeat || state(&live) == State::Complete {
+                continue;
+            }
+            graph.changes[at] = Change::Created;
+        }
+        plan.steps = graph.steps(self.rolls_back());
+        let early = plan.steps.concat();
+        plan.retries.retain(|at| !early.contains(at));
+        let jobs = early.iter().map(|at| &members[*at]).filter(|object| is_task(object));
+        plan.runs.extend(jobs.map(|job| Run::new(job, "run-first", revision)));
+        Ok(())
+    }
+
+    /// Runs Compose's Jobs that come first, and makes room for those that the transaction retries.
+    async fn migrate(&self, plan: &mut Plan, members: &[Value], mut runner: Runner<'_>) -> Result<(), HookError> {
+        let namespace = self.namespace();
+        // A manifest's database is no input of these Jobs.
+        runner.claims.clear();
+        for step in &plan.steps {
+            let objects: Vec<Value> = step.iter().map(|at| members[*at].clone()).collect();
+            for object in &objects {
+                // What changes in this step needs no stand-in.
+                runner.contents.remove(&id(object, namespace));
+            }
+            for job in objects.iter().filter(|object| is_task(object)) {
+                self.cluster.note(format!("{} runs first; the rest is applied once it has succeeded.", name(job)));
+                // A failed attempt with another definition is in no revision, so nothing else would delete it.
+                for other in existing::read_jobs_of_task(&self.cluster.remote, namespace, job).await? {
+                    if data::name(&other) != data::name(job) && state(&other) != State::Complete {
+                        let task = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": other["metadata"]});
+                        runner.retire(&task, true).await?;
+                    }
+                }
+            }
+            runner.phase(&objects, &mut plan.runs, None).await?;
+        }
+        for job in plan.retries.iter().map(|at| &members[*at]) {
+            self.cluster.note(format!("{} has to run again, and is replaced.", name(job)));
+            runner.retire(job, false).await?;
+        }
+        Ok(())
     }
 
     /// Whether the upgrade hooks are new to a revision that has no record of hooks. 0.3.0 applied them as members.
@@ -403,8 +503,11 @@ impl First<'_> {
         chart_secrets::warn(self.cluster, self.client(), &self.manifests.objects).await;
         let probes = self.prepull().await?;
         let sent = async {
-            let plan = if self.request.dry_run { self.checkable().await? } else { self.run().await? };
-            let response = self.request.send(self.cluster, &plan.manifests()).await?;
+            let mut plan = if self.request.dry_run { self.checkable().await? } else { self.run().await? };
+            let response = match plan.refusal.take() {
+                Some(refusal) => Err(refusal),
+                None => self.request.send(self.cluster, &plan.manifests()).await?,
+            };
             Ok::<_, ApplyError>((plan, response))
         };
         let sent = sent.await;
@@ -420,7 +523,7 @@ impl First<'_> {
         }
         let preview = match self.preview(&mut plan).await? {
             Ok(reply) => reply.body,
-            refusal => request::read(refusal, self.cluster, &plan.members)?,
+            Err(refusal) => return Ok(Plan { refusal: Some(refusal), ..plan }),
         };
         if let Some(manifests) = &self.with_former_hooks(&preview).await? {
             return Box::pin(First { cluster: self.cluster, manifests, request: self.request }.run()).await;
@@ -436,11 +539,9 @@ impl First<'_> {
             let needed = prerequisites(&members, &early, self.namespace(), is_new);
             runner.step(&needed.into_iter().map(|index| &members[index]).collect::<Vec<_>>()).await?;
             let count = plan.runs.partition_point(|run| !run.phase.starts_with("post-"));
-            runner.phase(&early, &mut plan.runs[..count], None).await.map_err(|error| match error {
-                HookError::Stopped { task, outcome, logs, .. } => ApplyError::FirstJob { job: task, outcome, logs },
-                other => other.into(),
-            })?;
+            runner.phase(&early, &mut plan.runs[..count], None).await.map_err(before_transaction)?;
         }
+        self.migrate(&mut plan, &members, runner).await.map_err(before_transaction)?;
         plan.members = self.started(false).await?;
         Ok(plan)
     }
@@ -449,7 +550,7 @@ impl First<'_> {
     /// changed objects with it.
     pub async fn finish(&self, plan: &Plan, id: &RevisionId, is_own: bool) -> Result<(), ApplyError> {
         let failure = rollback::until_in_place(self.cluster, id, self.request.watch.wait).await?;
-        let rolls_back = is_own && (self.request.watch.rollback || self.manifests.rollback.is_some());
+        let rolls_back = is_own && self.rolls_back();
         for phase in ["post-install", "post-upgrade"] {
             let Err(error) = self.runner().finish(id, phase, &plan.runs, &plan.hooks).await else { continue };
             if let Some(failure) = &failure {

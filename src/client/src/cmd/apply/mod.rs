@@ -14,6 +14,7 @@ mod fingerprint;
 mod first;
 mod images;
 mod loopback;
+mod migrations;
 mod move_in;
 mod neighbours;
 mod nodes;

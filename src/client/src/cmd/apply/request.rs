@@ -98,13 +98,12 @@ impl Request<'_> {
         parameters.extend(rollback.then(|| ("rollbackOnFailure", "true".to_owned())));
         let has_hooks = record_of_hooks(manifests).is_some();
         parameters.extend(has_hooks.then(|| ("hooks", "true".to_owned())));
+        let may_wait = has_hooks || manifests.has_first_jobs() || manifests.has_compose_jobs();
         if rollback || watch.wait {
             parameters.push(("healthTimeout", watch.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).to_string()));
             let stable = watch.stable_seconds.or(manifests.rollback);
             parameters.extend(stable.map(|seconds| ("stableFor", seconds.to_string())));
-        } else if (watch.timeout_seconds.is_some() && !has_hooks && !manifests.has_first_jobs())
-            || watch.stable_seconds.is_some()
-        {
+        } else if (watch.timeout_seconds.is_some() && !may_wait) || watch.stable_seconds.is_some() {
             return Err(ApplyError::NothingToTime);
         }
         Ok(parameters)

@@ -19,6 +19,7 @@ use super::data::transfers::Transfers;
 use super::data::{FINISHED, WAIVER};
 use super::delivery::{Delivery, DeliveryArgs, Kept};
 use super::error::{ApplyError, unreadable};
+use super::migrations::is_compose_job;
 use super::project::{ComposeArgs, Project};
 use super::repeat::{self, Repeat};
 use crate::cmd::current_project::{ComposeFiles, environment};
@@ -95,6 +96,10 @@ pub fn is_first_job(object: &Value) -> bool {
 impl Manifests {
     pub fn has_first_jobs(&self) -> bool {
         self.objects.iter().any(is_first_job)
+    }
+
+    pub fn has_compose_jobs(&self) -> bool {
+        self.objects.iter().any(|object| is_compose_job(object, &self.objects))
     }
 
     /// With the objects at some positions.

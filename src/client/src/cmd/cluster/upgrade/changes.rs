@@ -629,6 +629,17 @@ pub const CHANGES: &[Change] = &[
         ),
         remedy: Sentence::text("pass --prune after a rename, or set x-shares-data: true on one of the two services"),
     },
+    Change {
+        code: "ComposeJobsFirst",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "An update of a Compose project waits for the Jobs that its services await, also without --wait, and \
+             retries a failed one. A changed service that such a Job depends on is applied before the rest.",
+        ),
+        remedy: Sentence::text("pass --timeout if a migration takes more than 5 minutes"),
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {

@@ -33,6 +33,7 @@ const CORRECTIONS: &[(&str, &str)] = &[
         "a failed restore destroyed the former data, and a stale directory was served as the current one",
     ),
     ("OneWriterOfData", "a renamed database ran twice on one directory, and lost committed rows"),
+    ("ComposeJobsFirst", "a service with a volume was stopped for a migration, and stayed down when that failed"),
 ];
 
 /// Whether it comes with the options of new clusters, and stays away while they are off or unset.

@@ -322,10 +322,7 @@ impl<'a> Runner<'a> {
             if !is_hook(&task) && state(&live) == State::Complete {
                 errln!("{}{} runs again: its template, configuration or volume has changed.", self.prefix, name(&task));
             }
-            // Two migrations must not overlap.
-            if let Some(live) = self.wait(&task, true).await? {
-                self.remove(&live, if state(&live) == State::Unfinished { "Foreground" } else { "Background" }).await?;
-            }
+            self.retire(&task, false).await?;
         }
         self.await_claims(&task).await?;
         let (mut record, mut copies) = (Inputs::default(), Vec::new());
@@ -373,6 +370,15 @@ impl<'a> Runner<'a> {
             self.amend(copy, json!({"metadata": {"ownerReferences": [owner]}})).await?;
         }
         Ok(())
+    }
+
+    /// Deletes a task once it has finished or is idle. Two migrations must not overlap.
+    pub async fn retire(&self, task: &Value, keeps_completed: bool) -> Result<(), HookError> {
+        let Some(live) = self.wait(task, true).await? else { return Ok(()) };
+        if keeps_completed && state(&live) == State::Complete {
+            return Ok(());
+        }
+        self.remove(&live, if state(&live) == State::Unfinished { "Foreground" } else { "Background" }).await
     }
 
     /// Waits until a task has finished or is gone, and returns it.
