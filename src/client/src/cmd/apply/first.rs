@@ -400,6 +400,9 @@ impl First<'_> {
         let namespace = self.namespace();
         // A manifest's database is no input of these Jobs.
         runner.claims.clear();
+        // As in Compose, a migration has no time limit unless the user has asked for one.
+        let watch = self.request.watch;
+        runner.outwaits_running = !watch.wait && watch.timeout_seconds.is_none() && !self.rolls_back();
         for step in &plan.steps {
             let objects: Vec<Value> = step.iter().map(|at| members[*at].clone()).collect();
             for object in &objects {

@@ -36,6 +36,11 @@ impl Poll {
         self.is_extended = true;
     }
 
+    /// Counts the timeout from now.
+    pub fn restart(&mut self) {
+        self.started = Instant::now();
+    }
+
     pub fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }

@@ -638,7 +638,7 @@ pub const CHANGES: &[Change] = &[
             "An update of a Compose project waits for the Jobs that its services await, also without --wait, and \
              retries a failed one. A changed service that such a Job depends on is applied before the rest.",
         ),
-        remedy: Sentence::text("pass --timeout if a migration takes more than 5 minutes"),
+        remedy: Sentence::text("give scripts that apply such a project the time that its migrations take"),
     },
 ];
 

@@ -41,6 +41,8 @@ pub struct Runner<'a> {
     pub prefix: &'a str,
     /// For each wait.
     pub timeout: Duration,
+    /// The timeout does not end the wait for a task that is running.
+    pub outwaits_running: bool,
     /// The ConfigMaps and Secrets of the apply that follows, by [`id`].
     pub contents: BTreeMap<String, Content>,
     /// The claims of the databases that run first, each with its database's weight.
@@ -83,7 +85,7 @@ async fn report_with(
 
 impl<'a> Runner<'a> {
     pub fn new(client: Client<'a>, prefix: &'a str, timeout: Duration) -> Self {
-        Self { client, prefix, timeout, contents: BTreeMap::new(), claims: Vec::new() }
+        Self { client, prefix, timeout, outwaits_running: false, contents: BTreeMap::new(), claims: Vec::new() }
     }
 
     /// Runs the unfinished hooks of a phase that follows the revision `id`.
@@ -388,12 +390,17 @@ impl<'a> Runner<'a> {
             match self.client.live(task).await {
                 Ok(Some(live)) if state(&live) == State::Unfinished => {
                     // Pods that cannot be listed may be running.
-                    if !(or_idle && self.client.pods(&live).await.is_ok_and(|pods| plan::is_idle(&pods))) {
+                    let outwaits = self.outwaits_running;
+                    if !((or_idle || outwaits) && self.client.pods(&live).await.is_ok_and(|pods| plan::is_idle(&pods)))
+                    {
                         busy = Instant::now();
-                    } else if busy.elapsed() < IDLE {
-                        poll.extend();
-                    } else {
+                        if outwaits {
+                            poll.restart();
+                        }
+                    } else if or_idle && busy.elapsed() >= IDLE {
                         return Ok(Some(live));
+                    } else if or_idle {
+                        poll.extend();
                     }
                 }
                 Err(RemoteError::Http { .. } | RemoteError::Refused { code: 429 | 500.., .. }) => busy = Instant::now(),
