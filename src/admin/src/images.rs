@@ -129,6 +129,9 @@ pub struct ImageDefaults {
     /// `ports.allAddresses`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_addresses: bool,
+    /// The ingress add-on runs with `traefik.strict`, and Traefik's CRDs are installed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub serves_middlewares: bool,
 }
 
 /// Where a tag is looked up.

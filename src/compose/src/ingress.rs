@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::Error;
 use crate::node::Node;
-use crate::project::{Project, object_name};
+use crate::project::{Project, is_traefik, object_name};
 use crate::traefik::{self, Router, WEB};
+use crate::{Error, middleware};
 
 const ENTRY_POINTS: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
 /// Always set: Traefik would otherwise rank the rule that it makes of the Ingress, which has another length.
 const PRIORITY: &str = "traefik.ingress.kubernetes.io/router.priority";
+const MIDDLEWARES: &str = "traefik.ingress.kubernetes.io/router.middlewares";
 const TLS: &str = "traefik.ingress.kubernetes.io/router.tls";
 /// Always set: Traefik would otherwise speak HTTPS to any port 443.
 const SCHEME: &str = "traefik.ingress.kubernetes.io/service.serversscheme";
@@ -21,10 +22,11 @@ const ACME_PRIORITY: i64 = 90;
 /// Adds the Ingresses of a service whose container has these ports. Returns the ports that they route to.
 pub fn convert(project: &mut Project<'_>, name: &str, service: &Node<'_>, ports: &[Value]) -> Result<Vec<u16>, Error> {
     if is_traefik(service) && traefik::mentions(project, ".rule\":") {
-        service.warn(
+        service.warn(format!(
             "the cluster's Traefik serves the labels instead, without this one's settings and default middlewares; \
-             remove this service",
-        );
+             remove this service, or pass --waive {}",
+            service.path()
+        ));
     }
     let routers = traefik::routers(project, service, ports)?;
     let mut backends: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
@@ -42,7 +44,8 @@ pub fn convert(project: &mut Project<'_>, name: &str, service: &Node<'_>, ports:
     }
     let wants_certificates = routers.iter().any(|router| router.resolver.is_some());
     for router in &routers {
-        let own = project.add(&router.rule, &format!("{name}-{}", router.name), ingress(name, router))?;
+        let object = ingress(name, router, &middleware::convert(project, router)?);
+        let own = project.add(&router.rule, &format!("{name}-{}", router.name), object)?;
         if let Some(resolver) = &router.resolver {
             resolver.skip(format!(
                 "for a certificate, set the cluster's acme.server and run \
@@ -61,12 +64,7 @@ pub fn convert(project: &mut Project<'_>, name: &str, service: &Node<'_>, ports:
     Ok(routed.into_iter().collect())
 }
 
-fn is_traefik(service: &Node<'_>) -> bool {
-    let image = service.value["image"].as_str().unwrap_or_default();
-    image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()) == Some("traefik")
-}
-
-fn ingress(service: &str, router: &Router<'_>) -> Value {
+fn ingress(service: &str, router: &Router<'_>, middlewares: &[String]) -> Value {
     let (port, scheme) = router.backend;
     let backend = json!({"service": {"name": object_name(&format!("{service}-{scheme}")), "port": {"number": port}}});
     let mut paths: BTreeMap<Option<&str>, Vec<Value>> = BTreeMap::new();
@@ -81,13 +79,17 @@ fn ingress(service: &str, router: &Router<'_>) -> Value {
     let tls = (router.is_tls && !hosts.is_empty()).then(|| json!([{"hosts": hosts, "secretName": secret}]));
     let rules: Vec<Value> = paths.iter().map(|(host, paths)| json!({"host": host, "http": {"paths": paths}})).collect();
     let entry_points: Vec<&str> = router.entry_points.iter().copied().collect();
+    let middlewares = (!middlewares.is_empty()).then(|| middlewares.join(","));
+    // A controller of the default class would ignore the annotation.
+    let class = middlewares.is_some().then_some("traefik");
     let annotations = json!({
+        MIDDLEWARES: middlewares,
         ENTRY_POINTS: entry_points.join(","),
         PRIORITY: router.priority.to_string(),
         TLS: router.is_tls.then_some("true"),
     });
     json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"annotations": annotations},
-        "spec": {"rules": rules, "tls": tls},
+        "spec": {"ingressClassName": class, "rules": rules, "tls": tls},
     })
 }

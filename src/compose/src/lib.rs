@@ -31,6 +31,7 @@ mod keys;
 mod layout;
 mod load;
 mod merge;
+mod middleware;
 mod misspelt;
 mod mounts;
 mod names;
@@ -156,6 +157,8 @@ pub struct Choices {
     /// The [`Images`] are those of the cluster that gets the objects. Workloads then record their unknown keys for
     /// the next apply, and `init` and `host-gateway` carry over where that restarts nothing unasked.
     pub records_keys: bool,
+    /// The cluster's Traefik enforces Middleware objects, so the middlewares in Traefik labels carry over.
+    pub serves_middlewares: bool,
 }
 
 /// The result of [`convert_with`].
@@ -361,11 +364,14 @@ fn convert_services(project: &mut project::Project<'_>) -> Result<(), Error> {
     for (name, service) in project.root.get("services").entries()? {
         if project.is_active(&service)? {
             workload::convert(project, &plan, name, &service)?;
+        } else if project::is_left_out(&service) {
+            service
+                .skip("the cluster's Traefik takes its place, without its settings, routers and default middlewares");
         } else {
             service.skip("none of its profiles is active; see --profile");
         }
     }
-    Ok(())
+    middleware::report_unused(project)
 }
 
 fn services_of_jobs(objects: &[Value], names: &BTreeSet<String>) -> BTreeSet<String> {

@@ -67,6 +67,7 @@ fn adapt(project: &Project<'_>, service: &str, mount: &mut Mount<'_>, targets: &
                  If the service keeps no data in {target}, pass --waive {} instead, to use the image's files",
                 binds::WAIVER
             ));
+            mount.item.log.prefer_waiver(mount.item.path(), binds::WAIVER);
             return true;
         }
         mount.item.skip(format!(

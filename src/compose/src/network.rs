@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::Error;
 use crate::mounts::name_for;
 use crate::names::Names;
-use crate::node::Node;
+use crate::node::{INGRESS_WAIVER, Node};
 use crate::project::{Project, object_name};
 
 /// The workload behind a Service. Dependents name only the Service, so that a Job's new name does not restart them.
@@ -23,8 +23,6 @@ const WORKLOAD: &str = "barque.dev/workload";
 const MAX_RANGE: usize = 1_000;
 /// A Service with a cluster IP must name a port. This one is `discard`.
 const UNUSED_PORT: u16 = 9;
-/// Leaves the ports 80 and 443 to the ingress controller.
-const INGRESS_WAIVER: &str = "ingress-ports";
 
 /// The virtual address of a service.
 pub struct Address {
@@ -177,10 +175,13 @@ impl Ports {
                 }
                 for (port, target) in ports.zip(targets) {
                     let is_of_ingress = matches!((port, protocol), (80 | 443, "TCP"));
-                    if is_of_ingress && mode != Some("host") && service.get(INGRESS_WAIVER).is_waived() {
-                        item.warn(format!("{port} is published at a port that the cluster chooses instead"));
-                        random.insert((target, protocol), target);
-                        continue;
+                    if is_of_ingress && mode != Some("host") {
+                        if service.get(INGRESS_WAIVER).is_waived() {
+                            item.warn(format!("{port} is published at a port that the cluster chooses instead"));
+                            random.insert((target, protocol), target);
+                            continue;
+                        }
+                        service.log.note_ingress_port();
                     }
                     let is_taken = if mode == Some("host") {
                         container.insert((target, protocol), Some(port)).flatten().is_some_and(|other| other != port)

@@ -13,6 +13,8 @@ use crate::{Error, Variables, Warning};
 
 /// All that a project may grow by, through variables, `extends` and `include`. A release has far less room.
 const MAX_EXPANSION_MIB: usize = 32;
+/// Leaves the ports 80 and 443 to the ingress controller.
+pub const INGRESS_WAIVER: &str = "ingress-ports";
 /// What a value or a key takes in memory beyond its text.
 pub const BYTES_PER_VALUE: usize = 64;
 
@@ -48,6 +50,10 @@ pub struct Log {
     waived: Vec<String>,
     /// Why each of these keys cannot be dropped.
     refusals: RefCell<BTreeMap<String, String>>,
+    /// By the path of a refused key, a waiver that loses less than that path does.
+    better_waivers: RefCell<BTreeMap<String, &'static str>>,
+    /// A port is published that the cluster may refuse after the conversion.
+    has_ingress_port: Cell<bool>,
     /// By their paths.
     unknown: RefCell<BTreeMap<String, UnknownKey>>,
 }
@@ -74,17 +80,38 @@ impl Log {
         self.charge(name, value.map_or(0, String::len)).map(|()| value)
     }
 
-    /// One error for all refused keys, so that the user meets them at once.
+    /// One error for all refused keys, so that the user meets them at once. It ends with one flag for all of them.
     pub fn check_refusals(&self) -> Result<(), Error> {
-        let mut refusals = self.refusals.take().into_iter().map(|(key, why)| {
-            let quoted = shlex::try_quote(&key).map_or_else(|_| key.clone(), Cow::into_owned);
-            Error::new(&key, format!("{why}; to apply without it, pass --waive {quoted}"))
-        });
+        let quoted = |text: &str| shlex::try_quote(text).map_or_else(|_| text.to_owned(), Cow::into_owned);
+        let (refused, better) = (self.refusals.take(), self.better_waivers.take());
+        let mut refusals = refused
+            .iter()
+            .map(|(key, why)| Error::new(key, format!("{why}; to apply without it, pass --waive {}", quoted(key))));
         let Some(mut first) = refusals.next() else { return Ok(()) };
         for other in refusals {
             first.message.push_str(&format!("\n{other}"));
         }
+        let waivers: BTreeSet<&str> =
+            refused.keys().map(|key| better.get(key).copied().unwrap_or(key.as_str())).collect();
+        let all = waivers.into_iter().collect::<Vec<_>>().join(",");
+        if refused.len() > 1 {
+            first.message.push_str(&format!("\nTo accept all of this, pass --waive {}", quoted(&all)));
+        }
+        if self.has_ingress_port.get() {
+            let all = quoted(&format!("{all},{INGRESS_WAIVER}"));
+            first.message.push_str(&format!("\nIf the ingress add-on holds port 80 or 443, pass --waive {all}"));
+        }
         Err(first)
+    }
+
+    /// Names this waiver for a refused key in the flag that covers all refusals.
+    pub fn prefer_waiver(&self, key: &str, waiver: &'static str) {
+        self.better_waivers.borrow_mut().insert(key.to_owned(), waiver);
+    }
+
+    /// Notes a port that [`INGRESS_WAIVER`] would move.
+    pub fn note_ingress_port(&self) {
+        self.has_ingress_port.set(true);
     }
 
     pub fn note_unknown(&self, path: String, key: UnknownKey) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Error;
 use crate::node::Node;
-use crate::project::{Project, object_name};
+use crate::project::{Project, is_left_out, object_name};
 
 /// The scheduling gate, and the annotation that lists what it waits for.
 pub const DEPENDS_ON: &str = "barque.dev/depends-on";
@@ -71,7 +71,7 @@ fn conditions<'a>(
             restart.skip("an update of a dependency restarts no other service");
         }
         let Some(other) = services.get(name) else {
-            if is_required {
+            if is_required && !is_left_out(&project.root.get("services").get(name)) {
                 return Err(unknown(&entry, name));
             }
             continue;

@@ -15,7 +15,7 @@ use crate::{Build, COPIED, Choices, Error, Files, Images, Input, Options, Variab
 
 pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
-const MEANINGFUL_WHEN_EMPTY: [&str; 2] = ["emptyDir", "namespaceSelector"];
+const MEANINGFUL_WHEN_EMPTY: [&str; 3] = ["compress", "emptyDir", "namespaceSelector"];
 
 pub struct Project<'a> {
     pub root: Node<'a>,
@@ -31,6 +31,8 @@ pub struct Project<'a> {
     pub earlier_form: BTreeSet<String>,
     pub builds: Vec<Build>,
     pub volumes: Volumes,
+    /// The middlewares that Ingresses use, by their names in the labels.
+    pub middlewares: BTreeSet<String>,
     /// The seconds for which a release must stay healthy, if a service asks for a rollback.
     pub rollback: Option<u64>,
     profiles: Vec<&'a str>,
@@ -69,6 +71,17 @@ fn prune(value: &mut Value) {
 pub fn secret<'k>(data: impl IntoIterator<Item = (&'k str, &'k [u8])>) -> Value {
     let data: BTreeMap<&str, String> = data.into_iter().map(|(key, bytes)| (key, STANDARD.encode(bytes))).collect();
     json!({"apiVersion": "v1", "kind": "Secret", "data": data})
+}
+
+/// Whether a service runs the image `traefik`.
+pub fn is_traefik(service: &Node<'_>) -> bool {
+    let image = service.value["image"].as_str().unwrap_or_default();
+    image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()) == Some("traefik")
+}
+
+/// Whether it is the project's own Traefik, and a waiver names it.
+pub fn is_left_out(service: &Node<'_>) -> bool {
+    is_traefik(service) && service.is_waived()
 }
 
 impl<'a> Project<'a> {
@@ -111,6 +124,7 @@ impl<'a> Project<'a> {
             earlier_form: BTreeSet::new(),
             builds: Vec::new(),
             volumes: Volumes::of_project(&given.to_ascii_lowercase()),
+            middlewares: BTreeSet::new(),
             rollback: None,
             profiles,
             origins: BTreeMap::new(),
@@ -118,6 +132,10 @@ impl<'a> Project<'a> {
     }
 
     pub fn is_active(&self, service: &Node<'_>) -> Result<bool, Error> {
+        Ok(self.has_active_profile(service)? && !is_left_out(service))
+    }
+
+    pub fn has_active_profile(&self, service: &Node<'_>) -> Result<bool, Error> {
         let profiles = service.get("profiles").texts()?;
         Ok(profiles.is_empty() || self.profiles.iter().any(|active| *active == "*" || profiles.contains(active)))
     }

@@ -7,6 +7,7 @@ mod files;
 mod images;
 mod ingress;
 mod keys;
+mod middlewares;
 mod private;
 mod recipes;
 mod running;

@@ -1,5 +1,6 @@
 //! Reads the HTTP routers from a service's Traefik labels, as Traefik's Docker
-//! provider does. Every other label is reported, and one that guards a route is refused.
+//! provider does. Every other label is reported, and one that guards a route is refused
+//! unless it carries over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,10 @@ pub const WEBSECURE: &str = "websecure";
 const DISCOVERY: [&str; 4] = ["docker.network", "swarm.network", "docker.lbswarm", "swarm.lbswarm"];
 /// What guards a route in Traefik 1: the starts of keys below `frontend.`.
 const V1_GUARDS: [&str; 5] = ["auth", "whitelist", "ratelimit", "redirect", "headers.sslredirect"];
-const UNGUARDED: &str = "the cluster's Traefik has no counterpart, so the route would be open without this protection";
+/// The start of the keys that define middlewares.
+pub const MIDDLEWARES: &str = "http.middlewares.";
+pub const UNGUARDED: &str =
+    "the cluster's Traefik has no counterpart, so the route would be open without this protection";
 
 /// A router that an Ingress can stand for.
 pub struct Router<'a> {
@@ -31,6 +35,8 @@ pub struct Router<'a> {
     pub is_tls: bool,
     /// The label that names its certificate resolver.
     pub resolver: Option<Node<'a>>,
+    /// The label that lists its middlewares. Whoever serves the router must convert or refuse it.
+    pub middlewares: Option<Node<'a>>,
     /// The container's port, and the protocol that it speaks.
     pub backend: Backend,
 }
@@ -78,6 +84,11 @@ pub fn mentions(project: &Project<'_>, text: &str) -> bool {
     crate::private::unmark(&project.root.value["services"].to_string()).to_ascii_lowercase().contains(text)
 }
 
+/// A service's labels by their lowercase keys, without `traefik.`.
+pub fn labels<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>, Error> {
+    Ok(Labels::read(service)?.all)
+}
+
 struct Labels<'a> {
     /// By their lowercase keys, without `traefik.`.
     all: BTreeMap<String, Node<'a>>,
@@ -123,7 +134,9 @@ impl<'a> Labels<'a> {
     }
 
     fn report_unused(&self, why: &str) {
-        for (_, label) in self.all.iter().filter(|(key, _)| !self.used.contains(*key)) {
+        // Another service's router may use a middleware.
+        let is_shared = |key: &str| key.strip_prefix(MIDDLEWARES).is_some_and(|rest| rest.contains('.'));
+        for (_, label) in self.all.iter().filter(|(key, _)| !self.used.contains(*key) && !is_shared(key.as_str())) {
             label.skip(why);
         }
     }
@@ -133,11 +146,9 @@ impl<'a> Labels<'a> {
         let prefix = format!("http.routers.{name}.");
         let wanted = self.text(&format!("{prefix}service"))?.map(str::to_ascii_lowercase);
         // Also if the router is dropped: a wider one beside it would serve its requests unguarded.
-        if wanted.as_ref().is_none_or(|wanted| !wanted.ends_with("@internal")) {
-            self.refuse(&format!("{prefix}middlewares"));
-            if self.text(&format!("{prefix}tls.options"))? != Some("default") {
-                self.refuse(&format!("{prefix}tls.options"));
-            }
+        let needs_guards = wanted.as_ref().is_none_or(|wanted| !wanted.ends_with("@internal"));
+        if needs_guards && self.text(&format!("{prefix}tls.options"))? != Some("default") {
+            self.refuse(&format!("{prefix}tls.options"));
         }
         let below = self.between("http.services.", "");
         let defined: BTreeSet<&str> = below.iter().filter_map(|rest| rest.split('.').next()).collect();
@@ -152,7 +163,11 @@ impl<'a> Labels<'a> {
             }
             Some(service) => Err(format!("these labels do not define its service {service:?}")),
         };
-        self.finish(name, &prefix, rule::parse, backend)
+        let router = self.finish(name, &prefix, rule::parse, backend)?;
+        if needs_guards && router.is_none() {
+            self.refuse(&format!("{prefix}middlewares"));
+        }
+        Ok(router)
     }
 
     /// A frontend of Traefik 1. `segment` is empty, or ends with a dot.
@@ -212,6 +227,7 @@ impl<'a> Labels<'a> {
             entry_points: if is_tls { BTreeSet::from([WEBSECURE]) } else { entry_points },
             is_tls,
             resolver: self.get(&format!("{prefix}tls.certresolver")).filter(|_| is_tls),
+            middlewares: self.get(&format!("{prefix}middlewares")),
             backend,
         }))
     }

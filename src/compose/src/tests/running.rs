@@ -140,7 +140,9 @@ fn one_error_lists_what_must_be_waived() {
     let text = web("network_mode: 'service:vpn', runtime: runsc");
     let error = with_waivers(&text, &["mode"]).unwrap_err().to_string();
     let waivers: Vec<&str> = error.lines().filter_map(|line| Some(line.split_once("--waive ")?.1)).collect();
-    assert_eq!(waivers, ["services.web.network_mode", "services.web.runtime"]);
+    let keys = ["services.web.network_mode", "services.web.runtime"];
+    assert_eq!(waivers[..2], keys);
+    assert_eq!(waivers[2].trim_matches('\''), keys.join(","));
     let waived = with_waivers(&text, &["network_mode", "services.web.runtime"]).unwrap().converted;
     assert_eq!(waived.warned(), ["network_mode", "runtime"]);
 }

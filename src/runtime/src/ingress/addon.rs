@@ -61,6 +61,11 @@ impl<'a> Addon<'a> {
         self.provider.is_strict
     }
 
+    /// Whether it serves Middlewares, and refuses the requests of a route whose Middleware does not work.
+    pub fn serves_middlewares(&self) -> bool {
+        self.is_strict() && self.provider.check_definitions().is_ok()
+    }
+
     /// All Ingresses and IngressRoutes but the guards.
     pub fn routes(&self) -> Vec<&'a Object> {
         let snapshot = self.snapshot;

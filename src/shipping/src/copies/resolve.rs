@@ -12,6 +12,7 @@ use barque_images::Reference;
 use barque_images::keyring::PullSecret;
 use barque_images::shipped::Name;
 use barque_proto::v1::{RegistryLogin, ResolveImageRequest};
+use barque_runtime::ingress::Addon;
 use barque_store::{Snapshot, aside};
 use futures::future::{join, join_all};
 use tokio::time::{Instant, timeout_at};
@@ -62,6 +63,8 @@ impl Copies {
         let mut defaults = ImageDefaults::default();
         defaults.pin_compose_projects = self.config.pins();
         defaults.all_addresses = self.master.settings.get().is_some_and(|settings| settings.all_addresses);
+        let snapshot = self.master.pipeline.snapshot(Consistency::Any).await?;
+        defaults.serves_middlewares = Addon::of(&snapshot).is_some_and(|addon| addon.serves_middlewares());
         Ok(defaults)
     }
 

@@ -35,6 +35,7 @@ use super::{containers, existing, images, writers};
 use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::files::{ProjectDirectory, label};
 use crate::cmd::image::local::has_docker;
+use crate::cmd::image::ship::defaults;
 use crate::cmd::release::cluster::Cluster;
 use made::{Made, SOURCES};
 
@@ -122,6 +123,8 @@ impl Project {
         let mut choices = Choices::default();
         (choices.ships, choices.adapts_bind_mounts) = (has_cluster || args.build, has_cluster);
         (choices.uses_recipes, choices.copies_directories) = (true, has_cluster);
+        // For drafts. Each cluster is asked before it gets a conversion.
+        choices.serves_middlewares = has_cluster;
         if args.build {
             choices.builds.extend(optional.iter().map(|it| it.service.clone()));
         }
@@ -418,6 +421,12 @@ impl Project {
         // Only a claim that is known to be new is filled.
         let (is_known, mut choices) = (options.existing.is_known, self.choices.clone());
         choices.copies_directories &= is_known;
+        choices.serves_middlewares = match remote {
+            Some(remote) if self.drafts().iter().any(|object| object["kind"] == "Middleware") => {
+                defaults(remote).await?.is_some_and(|settings| settings.serves_middlewares)
+            }
+            _ => false,
+        };
         // A draft cannot tell which keys the project already runs with.
         (choices.checks_keys, choices.records_keys) = (true, remote.is_some());
         let mut conversion = convert_with_choices(&self.input, &self.directory, &options, images, &choices)?;

@@ -38,7 +38,7 @@ pub async fn prepare(subject: Subject<'_>, guard: Guard<'_>) -> Result<Transfers
         if let Origin::Directory { path, key } = &volume.origin {
             let path = subject.directory.resolve(Path::new(path)).components().collect();
             sources.insert(claim.clone(), Source::Directory(path));
-            waivers.push(format!("--waive {}", quoted(key)));
+            waivers.push(key.as_str());
         }
     }
     match check(subject, &sources, guard).await {
@@ -52,7 +52,8 @@ pub async fn prepare(subject: Subject<'_>, guard: Guard<'_>) -> Result<Transfers
     }
     let nodes = Nodes::all(&subject.cluster.remote, subject.namespace).await?;
     let planned = Transfers::plan(subject, sources, &nodes, None).await;
-    planned.map_err(|error| DataError::Seeding { waivers: waivers.join(" "), source: Box::new(error) })
+    let waivers = format!("--waive {}", quoted(&waivers.join(",")));
+    planned.map_err(|error| DataError::Seeding { waivers, source: Box::new(error) })
 }
 
 async fn check(subject: Subject<'_>, sources: &BTreeMap<String, Source>, guard: Guard<'_>) -> Result<(), DataError> {
