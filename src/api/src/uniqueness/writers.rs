@@ -17,8 +17,9 @@ pub const WRITERS: &str = "barque.dev/writers";
 /// Annotation of a Deployment: with `"true"`, it runs beside any other writer of its data.
 pub const SHARES_DATA: &str = "barque.dev/shares-data";
 
-/// What a Pod's spec mounts for writing. An absolute path is one of the node. Any other begins with a claim's name.
-pub fn written(spec: &Value) -> BTreeSet<PathBuf> {
+/// The data that a Pod's spec mounts, and whether for writing. An absolute path is one of the node. Any other begins
+/// with a claim's name.
+pub fn mounted(spec: &Value) -> Vec<(PathBuf, bool)> {
     let data = |mount: &Value| {
         let volume = spec.list("volumes").iter().find(|volume| volume["name"] == mount["name"])?;
         let claim = volume.at("persistentVolumeClaim");
@@ -26,10 +27,16 @@ pub fn written(spec: &Value) -> BTreeSet<PathBuf> {
         let path: PathBuf = Path::new(root).join(mount.text("subPath")).components().collect();
         let is_of_node =
             path.has_root() && (is_system_path(&path) || path.extension().is_some_and(|extension| extension == "sock"));
-        (!(is_of_node || mount.flag("readOnly") || claim.flag("readOnly"))).then_some(path)
+        let writes = !mount.flag("readOnly") && !claim.flag("readOnly");
+        (!is_of_node).then_some((path, writes))
     };
     let containers = spec.list("initContainers").iter().chain(spec.list("containers"));
     containers.flat_map(|container| container.list("volumeMounts")).filter_map(data).collect()
+}
+
+/// What is [`mounted`] for writing.
+pub fn written(spec: &Value) -> BTreeSet<PathBuf> {
+    mounted(spec).into_iter().filter_map(|(data, writes)| writes.then_some(data)).collect()
 }
 
 /// Whether one is the other, or lies in it.

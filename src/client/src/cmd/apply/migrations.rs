@@ -15,6 +15,7 @@ use std::path::Path;
 use barque_admin::routes::releases::Item;
 use barque_api::hooks::is_hook;
 use barque_api::manifest::runs_first;
+use barque_api::uniqueness::writers::{claim_of, mounted, overlap};
 use barque_api::validation::Fields as _;
 use serde_json::Value;
 
@@ -78,15 +79,8 @@ fn selects(object: &Value, workload: &Value) -> bool {
         && selector.is_some_and(|selector| selector.iter().all(|(key, value)| labels[key] == *value))
 }
 
-/// The volume of each of a workload's mounts, and whether that mount is writable.
-fn mounts(workload: &Value) -> Vec<(&Value, bool)> {
-    let pod = &workload["spec"]["template"]["spec"];
-    let all = pod.list("containers").iter().flat_map(|container| container.list("volumeMounts"));
-    all.filter_map(|mount| {
-        let volume = pod.list("volumes").iter().find(|volume| volume["name"] == mount["name"])?;
-        Some((volume, !mount.flag("readOnly")))
-    })
-    .collect()
+fn pod(workload: &Value) -> &Value {
+    &workload["spec"]["template"]["spec"]
 }
 
 /// The workloads of an apply and their dependencies, by position.
@@ -157,19 +151,17 @@ impl<'a> Graph<'a> {
         })
     }
 
+    /// Whether [`mounted`] data may exist before the apply.
+    fn exists(&self, data: &Path) -> bool {
+        claim_of(data).is_none_or(|claim| !self.is_new_claim(claim))
+    }
+
     /// Whether two workloads mount the same existing files, and one of them writes there.
-    fn share_data(&self, one: usize, other: usize) -> bool {
-        let overlap = |own: &Value, theirs: &Value| {
-            let (claim, paths) = (&own["persistentVolumeClaim"]["claimName"], [own, theirs].map(host_path));
-            match (claim.as_str(), paths) {
-                (Some(name), _) => theirs["persistentVolumeClaim"]["claimName"] == name && !self.is_new_claim(name),
-                (None, [Some(own), Some(theirs)]) => own.starts_with(theirs) || theirs.starts_with(own),
-                _ => false,
-            }
-        };
-        let others = mounts(&self.objects[other]);
-        mounts(&self.objects[one]).into_iter().any(|(own, writes)| {
-            others.iter().any(|&(theirs, also_writes)| (writes || also_writes) && overlap(own, theirs))
+    fn share_data(&self, one: &Value, other: &Value) -> bool {
+        let others = mounted(pod(other));
+        mounted(pod(one)).iter().any(|(own, writes)| {
+            self.exists(own)
+                && others.iter().any(|(theirs, also_writes)| (*writes || *also_writes) && overlap(own, theirs))
         })
     }
 
@@ -179,7 +171,7 @@ impl<'a> Graph<'a> {
             self.changes[service] != Change::Unchanged
                 && stops_first(&self.objects[service])
                 && self.closure([service]).contains(&job)
-                && self.share_data(job, service)
+                && self.share_data(&self.objects[job], &self.objects[service])
         })
     }
 
@@ -260,8 +252,4 @@ impl<'a> Graph<'a> {
         }
         steps
     }
-}
-
-fn host_path(volume: &Value) -> Option<&Path> {
-    volume["hostPath"]["path"].as_str().map(Path::new)
 }

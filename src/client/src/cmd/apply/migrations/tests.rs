@@ -34,7 +34,12 @@ fn shop(migration_uses: &str) -> Vec<Value> {
         [&claims[..], &secrets[..]].concat(),
         service("Deployment", "db", "", "data $password"),
         service("Job", "migrate", "db=healthy", migration_uses),
-        service("Deployment", "web", "migrate=completed", "uploads /srv/media /etc/localtime:ro $password $code"),
+        service(
+            "Deployment",
+            "web",
+            "migrate=completed",
+            "uploads /srv/media /etc/localtime:ro /run/a.sock $password $code",
+        ),
     ]
     .concat()
 }
@@ -60,6 +65,7 @@ fn a_job_runs_first_unless_it_needs_what_the_old_version_holds() {
     for (uses, changes, expected) in [
         ("", update, "migrate"),
         ("data /srv/other /etc/localtime:ro", update, "migrate"),
+        ("/run/a.sock /etc/localtime", update, "migrate"),
         ("uploads", update, ""),
         ("uploads:ro", update, ""),
         ("/srv/media/old", update, ""),
