@@ -375,6 +375,8 @@ impl First<'_> {
             let is_filled = data::is_claim(object) && filled.any(|claim| claim == data::name(object));
             *change = if is_filled { Change::Created } else { Change::of(item) };
         }
+        let previous = preview.items.iter().enumerate().filter_map(|(at, item)| Some((at, item.previous.as_ref()?)));
+        graph.previous.extend(previous);
         // An apply that changes nothing has nothing to hold back for a Job that still runs.
         let is_repeat = graph.changes.iter().all(|change| *change == Change::Unchanged);
         for &at in &graph.awaited {

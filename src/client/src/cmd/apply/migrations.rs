@@ -15,7 +15,7 @@ use std::path::Path;
 use barque_admin::routes::releases::Item;
 use barque_api::hooks::is_hook;
 use barque_api::manifest::runs_first;
-use barque_api::uniqueness::writers::{claim_of, mounted, overlap};
+use barque_api::uniqueness::writers::{claim_of, mounted, overlap, written};
 use barque_api::validation::Fields as _;
 use serde_json::Value;
 
@@ -92,6 +92,8 @@ pub struct Graph<'a> {
     pub awaited: BTreeSet<usize>,
     /// One for each object. The caller sets them.
     pub changes: Vec<Change>,
+    /// The objects that change, as the cluster has them. The caller sets them.
+    pub previous: BTreeMap<usize, &'a Value>,
 }
 
 impl<'a> Graph<'a> {
@@ -119,7 +121,8 @@ impl<'a> Graph<'a> {
             }
             dependencies.insert(at, found);
         }
-        Self { objects, namespace, dependencies, awaited, changes: vec![Change::Unchanged; objects.len()] }
+        let changes = vec![Change::Unchanged; objects.len()];
+        Self { objects, namespace, dependencies, awaited, changes, previous: BTreeMap::new() }
     }
 
     /// These workloads, and all that they wait for, directly or not.
@@ -168,11 +171,18 @@ impl<'a> Graph<'a> {
     /// Whether a Job needs files that a service holds which awaits it, and which the transaction stops.
     fn needs_held_volume(&self, job: usize) -> bool {
         self.services_beside(job).into_iter().any(|service| {
+            let holds = |version: &Value| stops_first(version) && self.share_data(&self.objects[job], version);
             self.changes[service] != Change::Unchanged
-                && stops_first(&self.objects[service])
                 && self.closure([service]).contains(&job)
-                && self.share_data(&self.objects[job], &self.objects[service])
+                && (holds(&self.objects[service]) || self.previous.get(&service).copied().is_some_and(holds))
         })
+    }
+
+    /// Whether a service begins to write to existing data. It would wait for the present writer, which only the
+    /// transaction removes.
+    fn takes_over_data(&self, at: usize) -> bool {
+        let before = self.previous.get(&at).map(|old| written(pod(old))).unwrap_or_default();
+        written(pod(&self.objects[at])).difference(&before).any(|data| self.exists(data))
     }
 
     /// Whether a workload can be as the files have it before the transaction, provided that its dependencies are.
@@ -185,6 +195,7 @@ impl<'a> Graph<'a> {
                     && self.services_beside(at).iter().any(|service| self.changes[*service] != Change::Created)
                     && !self.needs_held_volume(at)
             }
+            _ if self.takes_over_data(at) => false,
             // Under its former name, the service may hold an existing claim until the transaction prunes it.
             Change::Created => {
                 let claims = inputs::claims(&self.objects[at], self.namespace);

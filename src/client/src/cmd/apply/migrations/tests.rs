@@ -46,6 +46,11 @@ fn shop(migration_uses: &str) -> Vec<Value> {
 
 /// `changes` has `+NAME` for what is created, and `~NAME` for what is updated. A Service is `svc/NAME`.
 fn steps(objects: &[Value], changes: &str, rolls_back: bool) -> String {
+    steps_from(objects, objects, changes, rolls_back)
+}
+
+/// `live` has the earlier version of each object.
+fn steps_from(live: &[Value], objects: &[Value], changes: &str, rolls_back: bool) -> String {
     let title = |at: usize| {
         let prefix = if objects[at]["kind"] == "Service" { "svc/" } else { "" };
         format!("{prefix}{}", objects[at]["metadata"].text("name"))
@@ -54,6 +59,7 @@ fn steps(objects: &[Value], changes: &str, rolls_back: bool) -> String {
     for word in changes.split_whitespace() {
         let at = (0..objects.len()).find(|at| title(*at) == word[1..]).unwrap();
         graph.changes[at] = if word.starts_with('+') { Change::Created } else { Change::Updated };
+        graph.previous.extend(word.starts_with('~').then_some((at, &live[at])));
     }
     let shown = |step: Vec<usize>| step.into_iter().map(title).collect::<Vec<_>>().join(" ");
     graph.steps(rolls_back).into_iter().map(shown).collect::<Vec<_>>().join(", ")
@@ -91,6 +97,23 @@ fn what_a_job_needs_precedes_it() {
         ("+migrate +db +svc/db", false, ""),
     ] {
         assert_eq!(steps(&shop("$password $own $code"), changes, rolls_back), expected, "{changes}");
+    }
+}
+
+#[test]
+fn data_changes_hands_only_in_the_transaction() {
+    let project = |[db, migrate, web]: [&str; 3]| {
+        let db = service("Deployment", "db", "", db);
+        [db, service("Job", "migrate", "db=healthy", migrate), service("Deployment", "web", "migrate=completed", web)]
+            .concat()
+    };
+    for (before, after, changes, expected) in [
+        (["/srv/db", "", ""], ["/srv/db", "", ""], "~db +migrate ~web", "db, migrate"),
+        (["", "", ""], ["/srv/db", "", ""], "+db +migrate ~web", ""),
+        (["", "", "data"], ["data", "", ""], "~db +migrate ~web", ""),
+        (["", "", "uploads"], ["", "uploads", ""], "+migrate ~web", ""),
+    ] {
+        assert_eq!(steps_from(&project(before), &project(after), changes, false), expected, "{before:?} to {after:?}");
     }
 }
 
