@@ -63,6 +63,7 @@ impl State {
             )
             | ApplyError::Rejected { .. }
             | ApplyError::FirstJob { .. }
+            | ApplyError::StoppedDependency { .. }
             | ApplyError::Hook(_)
             | ApplyError::Data(_)
             | ApplyError::NoHooks

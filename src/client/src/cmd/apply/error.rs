@@ -107,6 +107,8 @@ pub enum ApplyError {
     UnknownOutcome { key: String },
     #[error("{job} {outcome}. The rest of the release was not applied{}", see(.logs.as_ref()))]
     FirstJob { job: String, outcome: String, logs: Option<Remedy> },
+    #[error("nothing was applied: {workload} needs {service} to be healthy, which was scaled to 0; start it first")]
+    StoppedDependency { workload: String, service: String },
     #[error("no cluster was changed: {context}")]
     Preflight { context: String, source: Box<ApplyError> },
     #[error("the release stopped at {context}")]

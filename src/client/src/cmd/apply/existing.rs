@@ -92,7 +92,7 @@ pub fn warn_of_stopped(cluster: &Cluster, drafts: &[Value], live: &[Value]) {
 }
 
 /// An apply leaves the number of replicas alone unless the file has one.
-fn stays_stopped(live: &Value, drafts: &[Value]) -> bool {
+pub fn stays_stopped(live: &Value, drafts: &[Value]) -> bool {
     let is_own =
         |draft: &&Value| draft["kind"] == "Deployment" && draft["metadata"]["name"] == live["metadata"]["name"];
     // A number that the file had until now goes back to the default.

@@ -147,6 +147,8 @@ pub struct Plan {
     changes_hooks: bool,
     /// The members that precede the transaction for the sake of Compose's Jobs. See [`Graph::steps`].
     steps: Vec<Vec<usize>>,
+    /// Each workload of the steps that needs a service healthy, with that service.
+    needs_healthy: Vec<(usize, usize)>,
     /// Compose's awaited Jobs that have failed or are being deleted, and that the transaction creates again.
     retries: Vec<usize>,
     /// Why the check that precedes all runs has failed. It is the apply's response, which `-o json` prints.
@@ -244,6 +246,7 @@ impl First<'_> {
             runs: Vec::new(),
             changes_hooks: false,
             steps: Vec::new(),
+            needs_healthy: Vec::new(),
             retries: Vec::new(),
             refusal: None,
         })
@@ -391,10 +394,24 @@ impl First<'_> {
         }
         plan.steps = graph.steps(self.rolls_back());
         let early = plan.steps.concat();
+        plan.needs_healthy = graph.needs_healthy.iter().copied().filter(|(at, _)| early.contains(at)).collect();
         plan.retries.retain(|at| !early.contains(at));
         let jobs = early.iter().map(|at| &members[*at]).filter(|object| is_task(object));
         plan.runs.extend(jobs.map(|job| Run::new(job, "run-first", revision)));
         Ok(())
+    }
+
+    /// No revision watches what precedes the transaction, so it would wait for a stopped service until the timeout.
+    async fn refuse_stopped(&self, plan: &Plan, members: &[Value]) -> Result<(), ApplyError> {
+        let services: Vec<Value> = plan.needs_healthy.iter().map(|(_, service)| members[*service].clone()).collect();
+        let live = existing::read_workloads(&self.cluster.remote, self.namespace(), &services).await?;
+        match plan.needs_healthy.iter().zip(&live).find(|(_, live)| existing::stays_stopped(live, &services)) {
+            Some(((at, _), stopped)) => Err(ApplyError::StoppedDependency {
+                workload: name(&members[*at]),
+                service: data::name(stopped).to_owned(),
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Runs Compose's Jobs that come first, and makes room for those that the transaction retries.
@@ -534,6 +551,7 @@ impl First<'_> {
             return Box::pin(First { cluster: self.cluster, manifests, request: self.request }.run()).await;
         }
         let (runner, members) = (self.decide(&mut plan, &preview).await?, self.members().objects);
+        self.refuse_stopped(&plan, &members).await?;
         let pre: Vec<Run> = plan.runs.iter().filter(|run| run.phase.starts_with("pre-")).cloned().collect();
         if !pre.is_empty() || plan.members.has_first_jobs() {
             let hooks: Vec<Value> = preview.release.iter().flat_map(|it| stamped(&it.id, &pre, &plan.hooks)).collect();

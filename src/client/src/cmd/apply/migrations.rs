@@ -90,6 +90,8 @@ pub struct Graph<'a> {
     dependencies: BTreeMap<usize, BTreeSet<usize>>,
     /// The Jobs whose success a service requires.
     pub awaited: BTreeSet<usize>,
+    /// Each workload that needs another one healthy, with that one.
+    pub needs_healthy: Vec<(usize, usize)>,
     /// One for each object. The caller sets them.
     pub changes: Vec<Change>,
     /// The objects that change, as the cluster has them. The caller sets them.
@@ -99,7 +101,7 @@ pub struct Graph<'a> {
 impl<'a> Graph<'a> {
     /// `namespace` is for the objects that name none.
     pub fn of(objects: &'a [Value], namespace: &'a str) -> Self {
-        let (mut dependencies, mut awaited) = (BTreeMap::new(), BTreeSet::new());
+        let (mut dependencies, mut awaited, mut needs_healthy) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
         for (at, workload) in objects.iter().enumerate().filter(|(_, object)| has_pods(object)) {
             let mut found = BTreeSet::new();
             let entries = workload["spec"]["template"]["metadata"]["annotations"].text(DEPENDS_ON).split(',');
@@ -115,6 +117,7 @@ impl<'a> Graph<'a> {
                     continue;
                 };
                 found.insert(other);
+                needs_healthy.extend((condition == "healthy").then_some((at, other)));
                 if condition == "completed" && is_compose_job(&objects[other], objects) {
                     awaited.insert(other);
                 }
@@ -122,7 +125,7 @@ impl<'a> Graph<'a> {
             dependencies.insert(at, found);
         }
         let changes = vec![Change::Unchanged; objects.len()];
-        Self { objects, namespace, dependencies, awaited, changes, previous: BTreeMap::new() }
+        Self { objects, namespace, dependencies, awaited, needs_healthy, changes, previous: BTreeMap::new() }
     }
 
     /// These workloads, and all that they wait for, directly or not.
