@@ -63,7 +63,8 @@ pub enum ApplyError {
     NotBuilt { service: String },
     #[error(
         "nothing was applied: {service} would wait for {orphan}, which is no longer in the files and also writes to \
-         {data}. To replace {orphan}, pass --prune. To run both, put it back into the files"
+         {data}. To replace {orphan}, pass --prune, which deletes it. To run both, put it back into the files, or set \
+         x-shares-data: true on {service}"
     )]
     SecondWriter { service: String, orphan: String, data: String },
     #[error("--no-cache, --build and --no-build need a Compose file")]
