@@ -143,11 +143,15 @@ impl Twins {
         awaited: impl Fn() -> Arc<[String]>,
     ) -> BTreeMap<String, String> {
         let hold = |record: &Arc<Record>| {
-            let outline = Outline::of(record).filter(|outline| outline.may_be_unique)?;
+            let outline = Outline::of(record)?;
+            if !outline.may_be_unique {
+                let why = self.other_writer(picture, record, &outline)?;
+                return Some((record.uid().to_owned(), why));
+            }
             let (holder, pod) = (holder(&outline)?, record.typed::<Pod>().ok()?);
             let held = exclusives(picture, &pod);
             let twin = held.iter().find_map(|held| self.twin(picture, record, holder, held));
-            let twin = twin.or_else(|| self.other_writer(picture, record, holder));
+            let twin = twin.or_else(|| self.other_writer(picture, record, &outline));
             let why = twin.or_else(|| former_twin(picture, &pod, holder.node, &held, &awaited()))?;
             Some((record.uid().to_owned(), why))
         };
@@ -173,11 +177,12 @@ impl Twins {
     }
 
     /// A Pod that has started was allowed to, so every later writer has waited for it or shares with it.
-    fn other_writer(&self, picture: &Picture, pod: &Record, own: Holder<'_>) -> Option<String> {
-        if own.has_started || barque_faults::bug(Bug::TwinStartsEarly) {
-            return None;
-        }
-        let writer = writers::writer(picture, pod)?;
+    fn other_writer(&self, picture: &Picture, pod: &Record, outline: &Outline) -> Option<String> {
+        let own = holder(outline).filter(|own| !own.has_started && !barque_faults::bug(Bug::TwinStartsEarly))?;
+        let project = writers::project_of_job(&outline.metadata);
+        let writer = writers::writer(picture, pod);
+        let is_unique = writer.is_some();
+        let writer = writer.or_else(|| project.and_then(|_| writers::job(pod)))?;
         let keys: BTreeSet<Arc<str>> =
             writer.data.iter().map(|data| data_key(&writer.namespace, own.node, data)).collect();
         let others = keys.iter().flat_map(|key| self.holders.lookup(&picture.view, picture, key));
@@ -185,7 +190,13 @@ impl Twins {
             let outline = Outline::of(&other)?;
             let is_abandoned = is_abandoned(picture, &other.key().object.namespace, &outline.metadata);
             let rival = Rival { pod: &other, node: &outline.node_name, is_abandoned };
-            writers::why_held(picture, &writer, own.node, rival)
+            if is_unique {
+                writers::why_held(picture, &writer, own.node, rival)
+            } else if writers::project(&outline.metadata) == project {
+                writers::why_job_is_held(picture, &writer, own.node, rival)
+            } else {
+                None
+            }
         })
     }
 }

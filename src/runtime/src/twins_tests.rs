@@ -180,3 +180,32 @@ async fn a_waiting_pod_learns_nothing_of_another_namespace() {
     let why = &holds["blog/files"];
     assert!(why.contains("/srv") && why.contains("x-shares-data") && !why.contains("hidden"), "{why}");
 }
+
+#[tokio::test]
+async fn a_migration_waits_for_the_old_version_on_its_data() {
+    for (case, resource, change, waits) in [
+        ("the service stays", "pods", json!({}), false),
+        ("its update is not observed yet", "deployments.apps", json!({"metadata": {"generation": 2}}), true),
+        ("it is scaled down", "replicasets.apps", json!({"spec": {"replicas": 0}}), true),
+        ("it is terminating", "pods", json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}), true),
+    ] {
+        let store = MemoryStore::default();
+        put_service(&store, "shop/web", "/srv", &json!({}), "a", "Running").await;
+        let live = |resource: &str| json!(store.view().snapshot().find(resource, "shop", "web").unwrap().object().0);
+        let mut pod = live("pods");
+        pod["metadata"]["labels"] = json!({"app.kubernetes.io/part-of": "shop"});
+        put(&store, "pods", pod.clone()).await;
+        let mut changed = live(resource);
+        for (part, fields) in change.as_object().unwrap() {
+            for (field, value) in fields.as_object().unwrap() {
+                changed[part][field] = value.clone();
+            }
+        }
+        put(&store, resource, changed).await;
+        let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "m", "uid": "m", "controller": true});
+        let metadata = json!({"name": "m", "namespace": "shop", "uid": "m", "labels": pod["metadata"]["labels"],
+                              "ownerReferences": [owner]});
+        put(&store, "pods", json!({"metadata": metadata, "spec": pod["spec"], "status": {"phase": "Pending"}})).await;
+        assert_eq!(held(&Twins::new(false), &store, 0), if waits { vec!["m"] } else { vec![] }, "{case}");
+    }
+}
