@@ -1,14 +1,21 @@
 //! Log output: to standard error, text or JSON.
 
+mod spans;
+
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io;
 use std::panic::PanicHookInfo;
 
 use barque_config::LogConfig;
 use barque_process::journal::{self, Priority};
-use tracing::{Level, Metadata};
+use tracing::{Dispatch, Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+use self::spans::{Deferred, Line};
 
 /// Crates whose modules had the log target `barque::MODULE` in earlier releases.
 const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config", "barque_machine"];
@@ -105,24 +112,30 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
 ///
 /// # Errors
 /// When the filter cannot be parsed.
-pub fn install(log: &LogConfig) -> Result<(), tracing_subscriber::filter::ParseError> {
+pub fn install(log: &LogConfig) -> Result<(), ParseError> {
     if journal::is_connected() {
         std::panic::set_hook(Box::new(report_panic));
     }
-    let filter = EnvFilter::builder().parse(with_quiet_targets(&with_moved_targets(&log.level)))?;
+    subscriber(log, Stderr(Priority::Info))?.init();
+    Ok(())
+}
+
+fn subscriber<W>(log: &LogConfig, writer: W) -> Result<Dispatch, ParseError>
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let directives = with_quiet_targets(&with_moved_targets(&log.level));
+    // Also a filter that names only some modules gets their lines with the spans of others.
+    let filter = EnvFilter::builder().parse(format!("{}=error,{directives}", spans::TARGET))?;
     // A line that cannot be written (its file is on a full disk, say) is lost. To complain about it on standard
     // error, which is what failed, would panic, and take whichever thread had something to say with it.
-    let output = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(Stderr(Priority::Info))
-        .with_ansi(false)
-        .log_internal_errors(false);
-    if log.json {
-        output.json().init();
+    let output = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).log_internal_errors(false);
+    let registry = tracing_subscriber::registry();
+    Ok(if log.json {
+        Dispatch::new(registry.with(Deferred(output.json().event_format(Line::Json))).with(filter))
     } else {
-        output.init();
-    }
-    Ok(())
+        Dispatch::new(registry.with(Deferred(output.event_format(Line::Text))).with(filter))
+    })
 }
 
 #[cfg(test)]
@@ -130,6 +143,45 @@ mod tests {
     use tracing_subscriber::filter::{LevelFilter, Targets};
 
     use super::*;
+
+    /// Three lines without their times: one before a span, and two in it.
+    fn lines(level: &str, json: bool) -> Vec<String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = LogConfig { level: level.to_owned(), json };
+        tracing::dispatcher::with_default(&subscriber(&log, file.reopen().unwrap()).unwrap(), || {
+            tracing::warn!(target: "app", "outside");
+            let late = tracing::field::Empty;
+            let span = tracing::error_span!(target: "barque_span", parent: None, "work", id = "a\"\n", late);
+            let _entered = span.enter();
+            tracing::warn!(target: "app", count = 1, "work: failed");
+            span.record("late", "b");
+            tracing::warn!(target: "app", id = 2, "own");
+        });
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        text.lines().map(|line| line.split_once('Z').unwrap().1.to_owned()).collect()
+    }
+
+    #[test]
+    fn lines_keep_their_shape_and_end_with_the_fields_of_their_span() {
+        for level in ["info", "warn", "app=warn", "barque=off,app=warn"] {
+            assert_eq!(
+                lines(level, false),
+                [
+                    "  WARN app: outside",
+                    r#"  WARN app: work: failed count=1 id="a\"\n""#,
+                    r#"  WARN app: own id=2 late="b""#,
+                ]
+            );
+            assert_eq!(
+                lines(level, true),
+                [
+                    r#"","level":"WARN","fields":{"message":"outside"},"target":"app"}"#,
+                    r#"","level":"WARN","fields":{"message":"work: failed","count":1,"id":"a\"\n"},"target":"app"}"#,
+                    r#"","level":"WARN","fields":{"message":"own","id":2,"late":"b"},"target":"app"}"#,
+                ]
+            );
+        }
+    }
 
     #[test]
     fn filters_of_earlier_releases_select_the_same_modules() {
