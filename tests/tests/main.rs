@@ -31,6 +31,7 @@ mod kube_rs;
 mod kubeconfigs;
 mod kubectl;
 mod lives;
+mod log_ids;
 mod log_lines;
 mod members;
 mod monitoring;

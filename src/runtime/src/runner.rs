@@ -13,7 +13,7 @@ use barque_store::{Event, EventKind, ObjectName, Revision, Snapshot, Term, View}
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::{Instrument as _, debug, error_span, warn};
 
 use crate::client::{Client, EventSource, Write, WriteKind, is_stale_term};
 use crate::controller::{Controller, EventNote, Picture, Reconcile, ReconcileContext};
@@ -121,7 +121,9 @@ async fn work(controller: Arc<dyn Controller>, context: DutyContext, notes: mpsc
         while tasks.len() < controller.concurrency() {
             let Some(key) = queue.take(Instant::now()) else { break };
             let work = pass(Arc::clone(&controller), context.clone(), notes.clone(), started, key.clone());
-            working.insert(tasks.spawn(work).id(), (key, Instant::now()));
+            let name = controller.name();
+            let span = error_span!(target: "barque_span", parent: None, "reconcile", controller = name, %key);
+            working.insert(tasks.spawn(work.instrument(span)).id(), (key, Instant::now()));
         }
         queue.show_depth();
         // A key that is due while nobody is free waits for the next task to end.

@@ -24,7 +24,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
-use tracing::{debug, info, warn};
+use tracing::{Instrument as _, Span, debug, error_span, field, info, warn};
 
 use crate::active::{Active, Handle, NODES};
 use crate::deleted_node;
@@ -71,7 +71,8 @@ pub async fn run(
     controllers: runtime::Handle,
     _place: OwnedSemaphorePermit,
 ) {
-    let end = converse(&inner, &identity, peer, incoming, &out, &controllers).await;
+    let span = error_span!(target: "barque_span", parent: None, "session", node = field::Empty);
+    let end = converse(&inner, &identity, peer, incoming, &out, &controllers).instrument(span).await;
     let message = match end {
         End::Gone => return,
         End::Redirect => {
@@ -119,6 +120,7 @@ async fn converse(
     if let Err(end) = admit(inner, identity, &active, &hello).and_then(|()| check_node(&active, &peer, &hello)) {
         return end;
     }
+    Span::current().record("node", hello.node_name.as_str());
     let mut agent = match node::parse(&hello.node, &hello.node_name) {
         Ok(agent) => agent,
         Err(error) => return End::Refused("InvalidNode", error.to_string()),
@@ -274,12 +276,13 @@ impl Session {
         }
         let (batches, waiting) = mpsc::channel(self.inner.options.waiting_batches);
         let session = Arc::clone(self);
-        let working = AbortOnDropHandle::new(controllers.spawn(async move {
+        let work = async move {
             tokio::select! {
                 end = session.assign(sent) => end,
                 end = session.commit(waiting) => end,
             }
-        }));
+        };
+        let working = AbortOnDropHandle::new(controllers.spawn(work.in_current_span()));
         tokio::select! {
             () = self.active.closed.cancelled() => End::Redirect,
             () = self.handle.replaced.cancelled() => End::Replaced,

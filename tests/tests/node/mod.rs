@@ -134,11 +134,13 @@ impl Node {
     }
 
     /// The remaining fields of each warning with this message that the agent has logged about a Pod.
+    /// Each must end with the Pod's uid, which is left out.
     fn warnings(&self, pod: &str, message: &str) -> Vec<String> {
         let (log, start) =
             (self.hosts.log(HOST, Daemon::Agent), format!("{message} namespace=\"default\" pod={pod:?} "));
         let lines = log.lines().filter(|line| line.contains(" WARN "));
-        lines.filter_map(|line| Some(line.split_once(&start)?.1.replace('"', ""))).collect()
+        let fields = lines.filter_map(|line| Some(line.split_once(&start)?.1));
+        fields.map(|fields| fields.rsplit_once(" pod.uid=").expect(fields).0.replace('"', "")).collect()
     }
 
     /// Runs a shell script on the host.

@@ -57,6 +57,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::service::Routes;
+use tracing::Instrument as _;
 
 use self::monitoring::Monitor;
 pub use self::namespaces::{has_failed_sandbox_trial, stored_sandbox_kind};
@@ -331,11 +332,13 @@ impl DockerRuntime {
         let _ = self.shared.ports.lock().take(&desired);
         let removal = self.orphans.lock().get(&uid).cloned();
         let wake = Arc::new(Notify::new());
+        let pod = format!("{}/{}", desired.namespace(), desired.name());
+        let span = tracing::error_span!(target: "barque_span", parent: None, "pod", pod, pod.uid = uid.as_str());
         let (sender, receiver) = watch::channel(desired);
         workers.insert(uid.clone(), Handle { desired: sender, wake: Arc::clone(&wake) });
         drop(workers);
         let (all, shared, shutdown) = (Arc::clone(&self.workers), Arc::clone(&self.shared), self.shutdown.clone());
-        self.tasks.spawn(async move {
+        let worker = async move {
             // What starts before its old containers are gone would go with them.
             if let Some(removal) = removal {
                 tokio::select! { () = removal.cancelled() => {}, () = shutdown.cancelled() => return }
@@ -355,7 +358,8 @@ impl DockerRuntime {
             let work =
                 supervised(&uid, || Worker::new(Arc::clone(&shared), receiver.clone(), Arc::clone(&wake)).run(may_end));
             tokio::select! { () = work => {}, () = shutdown.cancelled() => {} }
-        });
+        };
+        self.tasks.spawn(worker.instrument(span));
     }
 
     fn remove(&self, uid: &str) {

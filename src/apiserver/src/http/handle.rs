@@ -21,7 +21,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use http_body::Body as _;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tracing::error;
+use tracing::{Instrument as _, error, error_span};
 
 use super::apply::{Caller, command, is_apply};
 use super::body::BodyError;
@@ -81,6 +81,8 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     // Futures are moved into what wraps them, whole, and this one would hold
     // those of every kind of request: those are boxed, here and below.
     let work = Box::pin(api.answer(route, parts, &mut body, &mut subject, &audit_id, &mut trail));
+    let work =
+        work.instrument(error_span!(target: "barque_span", parent: None, "request", audit_id = audit_id.as_str()));
     let work = trace::within(context, work);
     let answer = AssertUnwindSafe(work).catch_unwind().await;
     let panicked = answer.is_err();
@@ -96,7 +98,7 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
         Err(_) => {
             // The panic itself was reported by the hook.
             api.metrics.panics.inc();
-            error!(verb = subject.verb, resource = subject.resource, "a request handler panicked");
+            error!(verb = subject.verb, resource = subject.resource, audit_id, "a request handler panicked");
             let text = "this request caused apiserver to panic. Look in the logs for details";
             error_response(&StatusError::internal(text), error_form.choose())
         }

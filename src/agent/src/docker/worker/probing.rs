@@ -2,6 +2,7 @@
 
 use barque_api::compose::PROBE_VARIABLES;
 use barque_api::k8s_openapi::api::core::v1::Probe;
+use tracing::Instrument as _;
 
 use super::*;
 use crate::engine::exec::ExecError;
@@ -53,12 +54,13 @@ impl Worker {
                 let (answers, ip) = (self.answers.0.clone(), ip.clone());
                 let has_variables = compose::annotation(&desired.pod, PROBE_VARIABLES).is_some();
                 let finished = self.shared.time_probe(desired, &record.name, kind);
-                tokio::spawn(async move {
+                let probe = async move {
                     let result = run_probe(&engine, &id, &container, &definition, &ip, has_variables).await;
                     finished(&result);
                     // A worker that is gone needs no answer.
                     let _ = answers.send(Answer::Probed { id, kind, result }).await;
-                });
+                };
+                tokio::spawn(probe.in_current_span());
             }
         }
         wake

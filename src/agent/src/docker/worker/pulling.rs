@@ -7,6 +7,7 @@ use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_images::{Error, Image, Lookup, PullPolicy, Pulled, Request};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument as _;
 
 use super::{Answer, Worker};
 use crate::pods::backoff::{CONFIG, CRASH, Schedule};
@@ -94,11 +95,12 @@ impl Worker {
         let (name, image) = (container.to_owned(), request.image.as_written().to_owned());
         self.tell(desired, "Normal", "Pulling", &format!("Pulling image \"{image}\""), path);
         let (images, answers) = (Arc::clone(&self.shared.images), self.answers.0.clone());
-        let task = tokio::spawn(async move {
+        let pull = async move {
             let begun = Instant::now();
             let result = images.pull(&request).await;
             let _ = answers.send(Answer::Pulled { name, image, took: begun.elapsed(), result }).await;
-        });
+        };
+        let task = tokio::spawn(pull.in_current_span());
         self.memory.pulls.insert(container.to_owned(), Pull::Running);
         self.pulls.insert(container.to_owned(), AbortOnDropHandle::new(task));
     }

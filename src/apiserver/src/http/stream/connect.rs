@@ -14,7 +14,7 @@ use http::{Method, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
-use tracing::debug;
+use tracing::{Instrument as _, debug};
 
 use super::container::{ExecRequest, PortRequest, choose};
 use super::forward::Upgradable;
@@ -130,13 +130,14 @@ impl Api {
         let streaming = Streaming { verb: "CONNECT", group: "", resource: "pods", subresource: what };
         let permit = self.stream_permit(&streaming).await?;
         let stopping = self.stopping.clone();
-        tokio::spawn(async move {
+        let streaming = async move {
             let _permit = permit;
             tokio::select! {
                 () = run(client, becomes, job) => {}
                 () = stopping.cancelled() => {}
             }
-        });
+        };
+        tokio::spawn(streaming.in_current_span());
         Ok(response)
     }
 

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tracing::debug;
+use tracing::{Instrument as _, debug};
 
 use super::closing::copy_both_ways;
 use crate::http::metrics::StreamPermit;
@@ -123,7 +123,7 @@ pub(super) async fn forward(
             return Err(OutboundError::Broken("unable to upgrade the connection".to_owned()));
         };
         let server = hyper::upgrade::on(&mut answer);
-        tokio::spawn(splice(client, server, lease));
+        tokio::spawn(splice(client, server, lease).in_current_span());
         let (parts, _) = answer.into_parts();
         return Ok(Response::from_parts(parts, Body::empty()));
     }

@@ -11,7 +11,7 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tracing::debug;
+use tracing::{Instrument as _, debug};
 
 use super::closing::Out;
 use super::forward::Upgradable;
@@ -78,12 +78,13 @@ impl Listener {
             .and_then(|value| value.to_str().ok())
             .is_some_and(|c| c.starts_with(Format::Protobuf.content_type()));
         let (client, framing) = (self.client, self.framing);
-        tokio::spawn(async move {
+        let talking = async move {
             match client.await {
                 Ok(socket) => talk(TokioIo::new(socket), answer.into_body(), framing, protobuf).await,
                 Err(error) => debug!(%error, "a connection could not be upgraded"),
             }
-        });
+        };
+        tokio::spawn(talking.in_current_span());
         Ok(response)
     }
 }
