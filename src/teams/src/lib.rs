@@ -12,6 +12,7 @@ mod reserved;
 pub mod review;
 pub mod rights;
 mod stored;
+pub mod tenants;
 #[cfg(test)]
 mod tests;
 pub mod traefik;

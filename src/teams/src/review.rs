@@ -8,7 +8,7 @@ use barque_store::Snapshot;
 
 use crate::hosts::{self, Lists, Usage};
 pub use crate::stored::LABEL;
-use crate::stored::NAMESPACES;
+use crate::stored::{NAMESPACES, ROLE_BINDINGS};
 
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 /// The name of a team's ResourceQuota, LimitRange and NetworkPolicy.
@@ -65,7 +65,7 @@ pub fn review(snapshot: &Snapshot) -> Review {
 }
 
 fn has_people(snapshot: &Snapshot, namespace: &str) -> bool {
-    let mut bindings = snapshot.list("rolebindings.rbac.authorization.k8s.io", Some(namespace));
+    let mut bindings = snapshot.list(ROLE_BINDINGS, Some(namespace));
     bindings.any(|binding| {
         let mut subjects = binding.object().list("subjects").iter();
         subjects.any(|it| it.text("kind") != "ServiceAccount" && !it.text("name").starts_with("system:"))

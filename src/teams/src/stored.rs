@@ -12,6 +12,7 @@ pub const LABEL: &str = barque_api::TEAM_LABEL;
 pub const SERVICES: &str = "services";
 /// A storage name.
 pub const INGRESSES: &str = "ingresses.networking.k8s.io";
+pub(crate) const ROLE_BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
 
 /// Spares decoding the many objects that cannot matter.
 pub(crate) fn mentions(record: &Record, text: &str) -> bool {

@@ -1,5 +1,6 @@
 //! Teams share a cluster, as in docs/operate/teams.md.
 
+mod add_ons;
 mod credentials;
 mod ordinary;
 mod walk;

@@ -10,11 +10,11 @@ use barque_store::tables::{Table, registry};
 use barque_teams::advice::Advice;
 use barque_teams::ports::Wanted;
 use barque_teams::rights::{self, GROUP, Right, VERB};
-use barque_teams::{INGRESSES, NAMESPACES, PLUGIN, Reserved, SERVICES, hosts, limits, traefik};
+use barque_teams::{INGRESSES, NAMESPACES, PLUGIN, Reserved, SERVICES, hosts, limits, tenants, traefik};
 
 use super::pod_security::template_of;
 use super::{PODS, forbidden};
-use crate::auth::{Attributes, Authorizer, Decision};
+use crate::auth::{Attributes, Authorizer, Decision, SERVICE_ACCOUNT_USER_PREFIX, User, service_account_user};
 use crate::request::{Admission, AdmissionRequest, Admitted};
 
 /// Its one record changes whenever a name or an address is taken. Of two writes that have both seen a name free,
@@ -56,6 +56,32 @@ impl NamespaceIsolation {
     fn has(&self, request: &AdmissionRequest<'_>, right: Right) -> bool {
         let asked = question(right, &request.target.namespace);
         self.authorizer.authorize(&request.context.user, &asked, request.snapshot) == Decision::Allow
+            || (Right::OF_NAMESPACE.contains(&right) && self.is_trusted_add_on(request))
+    }
+
+    /// See [`tenants`]. A webhook authorizer can have tenants that no stored object shows.
+    fn is_trusted_add_on(&self, request: &AdmissionRequest<'_>) -> bool {
+        let is_add_on = |namespace: &str, name: &str| {
+            self.writes_everywhere(request, &User { name: service_account_user(namespace, name), ..User::default() })
+        };
+        request.context.user.name.starts_with(SERVICE_ACCOUNT_USER_PREFIX)
+            && !self.authorizer.asks()
+            && self.writes_everywhere(request, &request.context.user)
+            && !tenants::exist(request.snapshot, is_add_on)
+    }
+
+    /// Whether a user may write the request's resource in all namespaces.
+    fn writes_everywhere(&self, request: &AdmissionRequest<'_>, user: &User) -> bool {
+        let resource = &request.target.resource;
+        ["create", "update", "patch"].into_iter().any(|verb| {
+            let asked = Attributes {
+                verb: verb.to_owned(),
+                group: resource.group.to_string(),
+                resource: resource.plural.to_string(),
+                ..Attributes::default()
+            };
+            self.authorizer.authorize(user, &asked, request.snapshot) == Decision::Allow
+        })
     }
 
     fn reserved(&self) -> Reserved {

@@ -640,6 +640,17 @@ pub const CHANGES: &[Change] = &[
         ),
         remedy: Sentence::text("give scripts that apply such a project the time that its migrations take"),
     },
+    Change {
+        code: "AddOnRights",
+        from: UP_TO_0_5,
+        when: isolates_namespaces,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "While the cluster has no teams, host lists or users of single namespaces, a service account that may \
+             write a resource in all namespaces needs no further right for host names, ports, volumes or fencing.",
+        ),
+        remedy: Sentence::text("to keep the checks, give any namespace the annotation barque.dev/max-hosts=50"),
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {

@@ -34,6 +34,7 @@ const CORRECTIONS: &[(&str, &str)] = &[
     ),
     ("OneWriterOfData", "a renamed database ran twice on one directory, and lost committed rows"),
     ("ComposeJobsFirst", "a service with a volume was stopped for a migration, and stayed down when that failed"),
+    ("AddOnRights", "in a cluster without teams, a cluster-wide add-on could not add a path to an application's host"),
 ];
 
 /// Whether it comes with the options of new clusters, and stays away while they are off or unset.
