@@ -104,9 +104,6 @@
 - match: '^drawn: deployment 13, .* \| /body/metadata/managedFields/\d/fieldsV1/f:spec/f:replicas \| Barque: \{\}'
   kind: promise
   why: Create a Deployment with 2 replicas, write a Scale of 2, apply it with 2 replicas and then without any. 0.4.0 keeps 2. Upstream has forgotten the creator's ownership, and scales down to 1.
-- match: '^scale: \w+, scaled, 15\. get \| /body/metadata/managedFields \|'
-  kind: promise
-  why: Apply a Deployment with 2 replicas, scale it to zero, then apply it again. 0.4.0 reports a conflict and starts no Pod. Upstream gives a zero no owner, and scales up.
 - match: '^update: service, created by update, 1\. replace /status.* \| /status \| Barque: \[404'
   kind: promise
   why: Compatibility (a released guard stays). A late write of a status gets 404, and never recreates a deleted Service. Upstream creates one that has no address.

@@ -13,6 +13,7 @@ mod compare;
 mod entries;
 mod merge;
 mod prune;
+mod replicas;
 mod set;
 mod takeover;
 mod validate;
@@ -33,6 +34,7 @@ use crate::world::format_time;
 use compare::{Changes, compare, field_set};
 use entries::{Entry, Operation, decode, encode};
 use prune::prune;
+pub use replicas::ReplicasField;
 pub use takeover::{drop_duplicates, restore_duplicates, take_over_client_side};
 use versions::Other;
 

@@ -17,7 +17,7 @@ use super::update::{Ownership, require_version};
 use super::{
     Door, Notes, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model, shown, stored, string_data,
 };
-use crate::shape::add_served_keys;
+use crate::shape::{add_served_keys, replicas_path};
 
 impl Pipeline {
     /// Patches an object (or its status).
@@ -141,13 +141,25 @@ impl Pipeline {
         manner: Manner<'_>,
     ) -> Result<Object, StatusError> {
         let (row, now) = (&target.resource, context.memo.now(&self.world));
+        let replicas = (door == Door::Main && row.subresource("scale").is_some()).then(|| replicas_path(row));
+        let replicas = replicas.as_deref().filter(|path| intent.get(path).is_some());
         let Manner::LikeKubectl { with_duplicates, stamp } = manner else {
-            let mut new = model::apply(context, row, live, intent, door, now)?;
+            let corrected =
+                live.zip(replicas).and_then(|(live, path)| managed::ReplicasField::at(path).without_stale_owner(live));
+            let mut new = model::apply(context, row, corrected.as_ref().or(live), intent, door, now)?;
             meta::match_target(target, &mut new, true)?;
             return Ok(stored(row, new));
         };
         let taken = live.and_then(|live| managed::take_over_client_side(live, &context.field_manager));
-        let mut new = model::apply(context, row, taken.as_ref().or(live), intent, door, now)?;
+        let base = taken.as_ref().or(live);
+        // This apply does not undo a scale unless it is forced: a stopped workload's data may be under repair.
+        // A number that nobody owns comes from a scale, unless it may be the default.
+        let guarded = base.zip(replicas).and_then(|(base, path)| {
+            let number = base.integer(path)?;
+            let is_scaled = if row.custom().is_some() { number == 0 } else { number != 1 };
+            if is_scaled { managed::ReplicasField::at(path).with_unknown_owner(base) } else { None }
+        });
+        let mut new = model::apply(context, row, guarded.as_ref().or(base), intent, door, now)?;
         if let Some(live) = live.filter(|_| &*row.storage == "secrets") {
             string_data::prune(live, &mut new, &context.field_manager);
         }

@@ -300,6 +300,14 @@ impl Pipeline {
 
 /// Gives the writer the fields that it changes.
 fn own_change(context: &RequestContext, target: &Target, door: Door, new: &mut Object, old: &Object, now: Timestamp) {
+    if door == Door::Scale {
+        let path = crate::shape::replicas_path(&target.resource);
+        let (field, replicas) = (managed::ReplicasField::at(&path), new.integer(&path));
+        if replicas != old.integer(&path) && (replicas == Some(0) || field.is_unowned(old)) {
+            field.disown(new);
+            return;
+        }
+    }
     if !matches!(door, Door::Part(_)) {
         model::own_fields(context, target.requested(), Some(old), new, door, now);
         return;

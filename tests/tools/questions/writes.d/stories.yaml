@@ -453,6 +453,13 @@ scale:
   replicaset, scaled: *scaled
   statefulset, scaled: *scaled
   controller, scaled: *scaled
+  deployment, stopped and applied again:
+    - applyall @one: {spec: {replicas: 2}}
+    - merge /scale @two: {spec: {replicas: 0}}
+    - get
+    - merge /scale @two: {spec: {replicas: 3}}
+    - get
+    - applyall @one: {spec: {replicas: 2}}
   deployment, selectors:
     - create: {spec: {selector: {matchExpressions: [{key: a, operator: NotIn, values: [z, x]}, {key: b, operator: DoesNotExist}]}}}
     - get /scale

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use barque_api::Object;
+use barque_api::managed::ReplicasField;
 use serde_json::{Map, Value};
 
 use super::record::Changed;
@@ -109,6 +110,9 @@ pub fn undo(steps: &[Changed], live: Option<&Object>) -> Undo {
         }
     }
     restore_managers(steps, &mut object);
+    if let Some(live) = live {
+        keep_scale_unowned(live, &mut object);
+    }
     Undo::Write(Value::Object(object.0))
 }
 
@@ -121,6 +125,15 @@ fn restore_managers(steps: &[Changed], object: &mut Object) {
     }
     if !list.is_empty() {
         object.set(MANAGED_FIELDS, Value::Array(list));
+    }
+}
+
+/// A scale that survives does not become the manager's number, or its next apply would undo it without a conflict.
+fn keep_scale_unowned(live: &Object, object: &mut Object) {
+    const PATH: &[&str] = &["spec", "replicas"];
+    let (field, replicas) = (ReplicasField::at(PATH), live.integer(PATH));
+    if replicas.is_some_and(|number| number != 1) && replicas == object.integer(PATH) && field.is_unowned(live) {
+        field.disown(object);
     }
 }
 
@@ -325,6 +338,20 @@ mod tests {
         let steps = [step(json!({"spec": spec(1, "old")}), json!({"spec": spec(2, "new")}))];
         let live = object(json!({"spec": spec(7, "new"), "status": 1}), "1");
         assert_eq!(undo(&steps, Some(&live)), written(json!({"spec": spec(7, "old"), "status": 1})));
+    }
+
+    #[test]
+    fn a_stopped_workload_does_not_get_the_managers_number_back() {
+        let entries = |fields: Value| {
+            json!([{"manager": "m", "operation": "Apply", "apiVersion": "apps/v1", "fieldsType": "FieldsV1",
+                "fieldsV1": {"f:spec": fields}}])
+        };
+        let spec = |replicas: u32, image: &str| json!({"replicas": replicas, "image": image});
+        let mut steps = [step(json!({"spec": spec(2, "old")}), json!({"spec": spec(2, "new")}))];
+        steps[0].manager = "m".into();
+        steps[0].fields = Some(entries(json!({"f:image": {}, "f:replicas": {}})));
+        let stopped = |image: &str| json!({"metadata": {"managedFields": entries(json!({"f:image": {}}))}, "spec": spec(0, image)});
+        assert_eq!(undo(&steps, Some(&object(stopped("new"), "1"))), written(stopped("old")));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod metadata;
 mod pod_status;
 mod pods;
 mod releases;
+mod scaling;
 mod services;
 mod template;
 mod twins;

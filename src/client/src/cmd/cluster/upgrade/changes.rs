@@ -651,6 +651,17 @@ pub const CHANGES: &[Change] = &[
         ),
         remedy: Sentence::text("to keep the checks, give any namespace the annotation barque.dev/max-hosts=50"),
     },
+    Change {
+        code: "ScaleOwnership",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "As in Kubernetes, a server-side apply by Helm or kubectl starts a workload that was scaled to 0, \
+             where it used to report a conflict. barque apply still reports it.",
+        ),
+        remedy: Sentence::text("suspend what applies a workload while it must stay stopped"),
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {
