@@ -147,9 +147,6 @@
 - match: '^selectors: \S+/(replicasets|ipaddresses) by \S+ \| /body/message \| Barque: "field label not supported'
   kind: wording
   why: The message is that of kinds with selectable fields.
-- match: '^headers: /healthz .*/body/X-Kubernetes-PF'
-  kind: wording
-  why: Health is answered before priority levels are looked at.
 - match: '^headers: /(metrics|openid/v1/jwks) .*/body/X-Content-Type-Options \| Barque: "nosniff"'
   kind: wording
   why: No text of Barque is left for a browser to guess at.

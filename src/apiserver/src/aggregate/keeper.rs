@@ -15,6 +15,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tracing::warn;
 
+use super::metrics::count_outage;
 use super::{AUTOMANAGED, Availability, Remote, STORAGE, check, local_services};
 use crate::outbound::SharedIdentity;
 use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext};
@@ -179,7 +180,11 @@ impl Keeper {
         let metadata = json!({"uid": object.uid(), "resourceVersion": object.resource_version()});
         let change =
             Patch { kind: PatchType::Merge, body: json!({"metadata": metadata, "status": {"conditions": conditions}}) };
-        settled(self.pipeline.patch(&context(term), &target, Door::Status, &change).await.map(|_| ()))
+        let written = self.pipeline.patch(&context(term), &target, Door::Status, &change).await.map(|_| ());
+        if written.is_ok() && !availability.ok && object.has_condition("Available", "True") {
+            count_outage(object.name(), availability.reason);
+        }
+        settled(written)
     }
 }
 
@@ -303,6 +308,28 @@ mod tests {
         assert_eq!(map["data"]["requestheader-allowed-names"], "[\"front\"]");
         let answer = cluster.get("/apis/ext.example.com/v1/things").await;
         assert_eq!((answer.code.as_u16(), &answer.bytes[..]), (503, &b"service unavailable\n"[..]));
+    }
+
+    #[tokio::test]
+    async fn an_outage_is_shown_and_counted_once() {
+        let cluster = Cluster::start().await;
+        let mut service = extension();
+        (service["metadata"]["name"], service["spec"]["group"]) = (json!("v1.down.test"), json!("down.test"));
+        cluster.create(STORAGE, service).await.expect("created");
+        let (keeper, seen) = (keeper(&cluster), parse(cluster.find(STORAGE, "", "v1.down.test").expect("exists")));
+        keeper.report(None, &seen, &Availability::local()).await.expect("available");
+        for _ in 0..2 {
+            keeper.pass(None, &cluster.pipeline.store().view().snapshot()).await.expect("a pass");
+        }
+        let page = cluster.get("/metrics").await;
+        let page = std::str::from_utf8(&page.bytes).expect("UTF-8");
+        for line in [
+            "aggregator_unavailable_apiservice{name=\"v1.apps\"} 0\n",
+            "aggregator_unavailable_apiservice{name=\"v1.down.test\"} 1\n",
+            "aggregator_unavailable_apiservice_total{name=\"v1.down.test\",reason=\"ServiceNotFound\"} 1\n",
+        ] {
+            assert!(page.contains(line), "{line}{page}");
+        }
     }
 
     #[tokio::test]

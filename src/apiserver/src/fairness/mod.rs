@@ -197,6 +197,8 @@ pub struct Permit {
     /// `None` for exempt requests.
     held: Option<Ticket>,
     since: Instant,
+    /// Time in the queue.
+    pub(crate) waited: Duration,
     _counted: Counted,
     /// Uid of the FlowSchema, "" while there is none.
     pub flow_schema: Arc<str>,
@@ -272,6 +274,13 @@ impl Fairness {
         if is_full { Err(self.refuse(&flow, QUEUE_FULL, Duration::ZERO)) } else { Ok(()) }
     }
 
+    /// The uids of the FlowSchema and the priority level of a request that needs no seat.
+    pub(crate) fn flow_of(&self, user: &User, request: &Attributes, snapshot: &Snapshot) -> (Arc<str>, Arc<str>) {
+        let config = self.config(snapshot);
+        let flow = config.classify(user, request);
+        (flow.schema_uid, flow.level_uid)
+    }
+
     /// Holds a refusal back until then, unless too many are.
     pub async fn hold(&self, until: Instant) {
         if let Ok(_place) = self.held.try_acquire() {
@@ -335,11 +344,13 @@ impl Fairness {
             (Arrival::Wait(_), None) => return Err(refuse(QUEUE_FULL)),
         };
         let since = Instant::now();
-        let counted = self.metrics.pass(&label, since - arrived);
+        let waited = since - arrived;
+        let counted = self.metrics.pass(&label, waited);
         Ok(Permit {
             state: Arc::clone(&self.state),
             held,
             since,
+            waited,
             _counted: counted,
             flow_schema: flow.schema_uid,
             priority_level: flow.level_uid,

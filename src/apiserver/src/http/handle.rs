@@ -37,6 +37,7 @@ use super::query::{Query, WriteOptions};
 use super::respond::{add_warnings, closing, error_response, json_response, text_response, without_body};
 use super::stream::{Listener, is_stream};
 use super::{Api, PeerUser, body, console_asset, protobuf, record, review};
+use crate::admission::metrics::with_webhook_time;
 use crate::audit::{self, Trail};
 use crate::auth::proof::token_expiry;
 use crate::auth::{Attributes, User};
@@ -274,6 +275,8 @@ impl Api {
         }
         let permission = self.permit(&route, &parts.method, &user, &asked).await?;
         if let Route::Health(kind, only) = &route {
+            // It never waits for a seat, but Flux learns from these headers that it need not limit itself.
+            subject.flow = Some(self.fairness.flow_of(&user, &asked, &self.pipeline.store().view().snapshot()));
             return Ok(self.health(kind, only.as_deref(), &query));
         }
         if is_passed_on {
@@ -286,6 +289,7 @@ impl Api {
         let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, snapshot).await;
         let permit = permit.map_err(|refused| self.no_seat(refused, &query, &asked, subject))?;
         subject.flow = Some((Arc::clone(&permit.flow_schema), Arc::clone(&permit.priority_level)));
+        subject.waited = permit.waited;
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
         let caller = if is_apply(&route) { parts.extensions.remove::<Arc<Caller>>() } else { None };
@@ -302,7 +306,14 @@ impl Api {
                 subject.resource.clone_from(&path.plural);
                 Box::pin(self.review(call, &path)).await?
             }
-            Route::Resource(path) => Box::pin(self.resource(&call, path, subject)).await?,
+            Route::Resource(path) if call.method == Method::GET => {
+                Box::pin(self.resource(&call, path, subject)).await?
+            }
+            Route::Resource(path) => {
+                let (answer, waited) = with_webhook_time(Box::pin(self.resource(&call, path, subject))).await;
+                subject.waited += waited;
+                answer?
+            }
             Route::Own(path) => match &caller {
                 Some(caller) => Box::pin(self.apply(&call, caller)).await?,
                 None => Box::pin(self.answer_own(&call, path)).await?,
@@ -319,6 +330,7 @@ impl Api {
     /// before it would give up.
     fn no_seat(&self, refused: Refused, query: &Query, asked: &Attributes, subject: &mut Subject) -> Failure {
         subject.flow = Some((refused.flow_schema, refused.priority_level));
+        subject.is_refused = true;
         let most = self.options.request_timeout;
         let within = record::limit(most, query, asked).ok().flatten().unwrap_or(most);
         Failure::NoSeat(refused.error, self.options.refusal_pause.min(within / 4))

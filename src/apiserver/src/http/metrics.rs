@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, StatusCode};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -31,6 +31,12 @@ const MAX_NAMES: usize = 2_000;
 const OTHER: &str = "other";
 /// What answers, as upstream calls it.
 const COMPONENT: &str = "apiserver";
+/// Upstream's bounds, in seconds. The rules of kubernetes-mixin select those of 1, 5 and 30 s by their label.
+const SLI_BUCKETS: [f64; 21] =
+    [0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0];
+/// Upstream's bounds for the time that a certificate has left, in hours.
+const CERTIFICATE_BUCKETS: [f64; 14] =
+    [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct KindLabel {
@@ -65,6 +71,33 @@ struct AnswerLabels {
     code: u16,
 }
 
+/// As [`RequestLabels`], without the dry run.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SliLabels {
+    verb: String,
+    group: String,
+    resource: String,
+    subresource: String,
+    version: String,
+    scope: &'static str,
+    component: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TerminationLabels {
+    verb: String,
+    scope: &'static str,
+    component: &'static str,
+    code: u16,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct VersionLabels {
+    major: &'static str,
+    minor: &'static str,
+    git_version: String,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResourceLabels {
     group: String,
@@ -96,6 +129,10 @@ pub(super) struct Subject {
     pub dry_run: &'static str,
     /// Uids of the flow schema and the priority level that it fell under.
     pub flow: Option<(Arc<str>, Arc<str>)>,
+    /// Time in a priority level's queue and in admission webhooks, which is not the server's own.
+    pub waited: Duration,
+    /// It got no seat.
+    pub is_refused: bool,
 }
 
 impl Subject {
@@ -127,11 +164,16 @@ type Names = [String; 4];
 struct Series {
     answered: Counter,
     took: Histogram,
+    /// Only for resources: an atomic apply or an administrator's command may rightly take long.
+    sli: Option<Histogram>,
 }
 
 impl Series {
-    fn count(&self, took: Duration) {
+    fn count(&self, took: Duration, waited: Duration) {
         self.took.observe(took.as_secs_f64());
+        if let Some(sli) = &self.sli {
+            sli.observe(took.saturating_sub(waited).as_secs_f64());
+        }
         self.answered.inc();
     }
 }
@@ -141,7 +183,10 @@ impl Series {
 pub(super) struct Metrics {
     requests: Family<AnswerLabels, Counter>,
     durations: Family<RequestLabels, Histogram, fn() -> Histogram>,
-    /// The series of both that are in use, so that most answers cost one
+    sli_durations: Family<SliLabels, Histogram, fn() -> Histogram>,
+    terminations: Family<TerminationLabels, Counter>,
+    certificate_lifetimes: Histogram,
+    /// The series of the requests and their durations that are in use, so that most answers cost one
     /// look-up and no labels. Its names are bounded, so a cheap hash will do.
     answers: Arc<RwLock<FxHashMap<Sort, Series>>>,
     /// Requests being worked on.
@@ -161,6 +206,17 @@ fn durations() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 16))
 }
 
+fn sli_durations() -> Histogram {
+    Histogram::new(SLI_BUCKETS)
+}
+
+/// Shows the version that `/version` has.
+pub(super) fn register_version(registry: &mut Registry, git_version: &str) {
+    let version = Family::<VersionLabels, Gauge>::default();
+    version.get_or_create(&VersionLabels { major: "1", minor: "36", git_version: git_version.to_owned() }).set(1);
+    registry.register("kubernetes_build_info", "The version of the Kubernetes API", version);
+}
+
 impl Metrics {
     pub(super) fn new(registry: &SharedRegistry) -> Self {
         let in_flight = Family::<KindLabel, Gauge>::default();
@@ -168,6 +224,9 @@ impl Metrics {
         let metrics = Self {
             requests: Family::default(),
             durations: Family::new_with_constructor(durations),
+            sli_durations: Family::new_with_constructor(sli_durations),
+            terminations: Family::default(),
+            certificate_lifetimes: Histogram::new(CERTIFICATE_BUCKETS.map(|hours| hours * 3600.0)),
             answers: Arc::default(),
             reading: working("readOnly"),
             changing: working("mutating"),
@@ -187,6 +246,12 @@ impl Metrics {
             "Request latency; for streams, time to the first byte",
             metrics.durations.clone(),
         );
+        let name = "apiserver_request_sli_duration_seconds";
+        registry.register(name, "Request latency without queueing and webhooks", metrics.sli_durations.clone());
+        let name = "apiserver_request_terminations";
+        registry.register(name, "Requests that got no seat or timed out", metrics.terminations.clone());
+        let name = "apiserver_client_certificate_expiration_seconds";
+        registry.register(name, "Time left to each request's certificate", metrics.certificate_lifetimes.clone());
         registry.register("apiserver_current_inflight_requests", "Requests in flight", in_flight);
         let name = "apiserver_longrunning_requests";
         registry.register(name, "Watches, logs, proxies and other streams being served", metrics.long.clone());
@@ -224,13 +289,22 @@ impl Metrics {
     }
 
     pub(super) fn observe(&self, subject: Subject, code: u16, took: Duration) {
+        if subject.is_refused || code == StatusCode::GATEWAY_TIMEOUT.as_u16() {
+            let (verb, scope) = (subject.verb.to_uppercase(), subject.scope);
+            self.terminations.get_or_create(&TerminationLabels { verb, scope, component: COMPONENT, code }).inc();
+        }
         let names = [subject.group, subject.version, subject.resource, subject.subresource];
         let sort = (subject.verb, names, subject.scope, subject.dry_run, code);
         if let Some(series) = self.answers.read().get(&sort) {
-            series.count(took);
+            series.count(took, subject.waited);
             return;
         }
-        self.series(sort).count(took);
+        self.series(sort).count(took, subject.waited);
+    }
+
+    /// A request has come with a client certificate.
+    pub(super) fn certificate_used(&self, seconds_left: i64) {
+        self.certificate_lifetimes.observe(seconds_left as f64);
     }
 
     /// The series of a sort of answers that has not been seen yet.
@@ -251,8 +325,13 @@ impl Metrics {
             component: COMPONENT,
         };
         let took = self.durations.get_or_create_owned(&request);
+        let sli = (!request.resource.is_empty()).then(|| {
+            let RequestLabels { verb, group, resource, subresource, version, scope, component, .. } = request.clone();
+            let labels = SliLabels { verb, group, resource, subresource, version, scope, component };
+            self.sli_durations.get_or_create_owned(&labels)
+        });
         let answered = self.requests.get_or_create_owned(&AnswerLabels { request, code });
-        let series = Series { answered, took };
+        let series = Series { answered, took, sli };
         if is_known {
             self.answers.write().insert(sort, series.clone());
         }
@@ -369,6 +448,25 @@ mod tests {
 
     fn about(group: &str, resource: &str) -> Subject {
         Subject { verb: "get", group: group.to_owned(), resource: resource.to_owned(), ..Subject::default() }
+    }
+
+    #[test]
+    fn waiting_is_not_slowness_and_only_the_servers_own_refusals_are_terminations() {
+        let registry = SharedRegistry::default();
+        let metrics = Metrics::new(&registry);
+        let queued = Subject { waited: Duration::from_secs(7), ..about("batch", "jobs") };
+        metrics.observe(queued, 200, Duration::from_secs(9));
+        metrics.observe(Subject { is_refused: true, ..about("", "") }, 429, Duration::ZERO);
+        // Such as an eviction that a budget forbids.
+        metrics.observe(about("", ""), 429, Duration::ZERO);
+        metrics.observe(about("", ""), 504, Duration::ZERO);
+        let mut page = String::new();
+        prometheus_client::encoding::text::encode(&mut page, &registry.lock()).expect("encoded");
+        let values = |name: &str| -> Vec<&str> {
+            page.lines().filter(|line| line.starts_with(name)).filter_map(|line| line.rsplit(' ').next()).collect()
+        };
+        assert_eq!(values("apiserver_request_sli_duration_seconds_sum"), ["2.0"]);
+        assert_eq!(values("apiserver_request_terminations_total"), ["1", "1"]);
     }
 
     /// Keeps out pages that upstream's tools cannot read.

@@ -66,7 +66,7 @@ pub use router::{Handler, Router, is_cluster_admin};
 pub use serve::{ServerTls, serve};
 pub use stream::{ExecRequest, FromContainer, FromPort, FromProcess, PortRequest, ToContainer, ToProcess};
 
-use crate::aggregate::{Extensions, Schemas};
+use crate::aggregate::{AvailabilityMetrics, Extensions, Schemas};
 use crate::audit::Audit;
 use crate::auth::front_proxy::FrontProxy;
 use crate::auth::token::service_account::ServiceAccountTokens;
@@ -222,7 +222,9 @@ impl ApiBuilder {
             let mut registry = self.registry.lock();
             fairness.register(&mut registry);
             crate::admission::metrics::register(&mut registry);
+            metrics::register_version(&mut registry, &options.git_version);
             let view = Arc::clone(self.pipeline.store().view());
+            registry.register_collector(Box::new(AvailabilityMetrics(Arc::clone(&view))));
             Arc::new(protobuf::Cache::new(view, protobuf::MIN_CACHE_BYTES, &mut registry))
         };
         let limits = limits::Limits::new(&options, &mut self.registry.lock());

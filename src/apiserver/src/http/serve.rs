@@ -213,6 +213,7 @@ async fn connection(
     let credential = chain.first().and_then(|der| Credential::from_der(der)).map(Arc::new);
     let is_http2 = session.alpn_protocol() == Some(b"h2");
     let expiry = Expiry::of_connection(chain.first(), api.pipeline.world());
+    let certificate_end = expiry.get();
     let stream = Box::new(Expiring::new(monitor.watch(stream, credential.clone()), Arc::clone(&expiry)));
     let departure = Departure::new(&api.shedding.connections(), &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
@@ -220,6 +221,9 @@ async fn connection(
     let image_calls = Arc::new(ImageCalls::default());
     let service = service_fn(move |mut request: Request<Incoming>| {
         asked.asked();
+        if let Some(end) = certificate_end {
+            answering.metrics.certificate_used(end.saturating_sub(answering.pipeline.world().now().as_second()));
+        }
         image_calls.observe(request.uri().path());
         if request.uri().path() == barque_api::manifest::APPLY_PATH {
             request.extensions_mut().insert(Arc::clone(&image_calls));

@@ -1,6 +1,7 @@
 //! What can be measured about admission, under upstream's names. One set for
 //! the process: it is plugins that are counted, and they are the same for all.
 
+use std::cell::Cell;
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -100,6 +101,26 @@ pub fn register(registry: &mut Registry) {
     registry.register(name, "Calls to admission webhooks; code is 200, error or timeout", metrics.webhooks.clone());
     let name = "apiserver_admission_webhook_rejection";
     registry.register(name, "Writes rejected by admission webhooks", metrics.rejections.clone());
+}
+
+tokio::task_local! {
+    /// How long the task's request has waited for webhooks.
+    static WEBHOOK_TIME: Cell<Duration>;
+}
+
+/// The result of a request's work, and how long that has waited for admission webhooks.
+pub async fn with_webhook_time<T>(work: impl Future<Output = T>) -> (T, Duration) {
+    let timed = async move {
+        let result = work.await;
+        (result, WEBHOOK_TIME.with(Cell::get))
+    };
+    WEBHOOK_TIME.scope(Cell::default(), timed).await
+}
+
+/// The task has waited for webhooks. Calls that ran in parallel count once.
+pub(crate) fn waited_for_webhooks(took: Duration) {
+    // Nobody measures the writes of controllers.
+    let _ = WEBHOOK_TIME.try_with(|total| total.set(total.get() + took));
 }
 
 fn yes_or_no(rejected: bool) -> &'static str {

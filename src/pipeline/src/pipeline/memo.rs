@@ -55,6 +55,7 @@ impl Memo {
                 "this request exceeded the limit of {MAX_QUESTIONS} webhook calls"
             )));
         }
+        let started = Instant::now();
         let mut running = futures::stream::iter(questions.into_iter().map(|question| async move {
             let began = Instant::now();
             let reply = ask(caller, &question).await;
@@ -91,6 +92,7 @@ impl Memo {
         while let Some((id, answer)) = running.next().await {
             self.keep(id, answer)?;
         }
+        metrics::waited_for_webhooks(started.elapsed());
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ mod custom;
 mod errors;
 mod kinds;
 mod lists;
+mod monitoring;
 mod objects;
 mod own;
 mod protobuf;
