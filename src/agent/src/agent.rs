@@ -240,6 +240,7 @@ async fn run_docker(
     let member = Member::new(options.node_name.clone(), object, Arc::clone(&as_runtime), outbox, Some(state), held);
     runtime.report_fencing(&keeper, options, Arc::clone(&member));
     runtime.report_devices(Arc::clone(&member));
+    runtime.watch_foreign_containers(Arc::clone(&member));
     let tasks = TaskTracker::new();
     tasks.spawn(Arc::clone(&member).keep(shutdown.clone()));
     network.start(Arc::clone(&member)).await;

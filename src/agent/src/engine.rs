@@ -6,6 +6,7 @@ pub(crate) mod exec;
 mod inspect;
 pub mod labels;
 pub(crate) mod namespaces;
+pub(crate) mod ownership;
 pub(crate) mod reading;
 pub(crate) mod registry;
 
@@ -26,13 +27,14 @@ use bollard::models::{
 };
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, InspectContainerOptions, InspectNetworkOptions, KillContainerOptionsBuilder,
-    ListContainersOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
+    LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
 
 pub use self::exec::ExecError;
 use self::namespaces::Mounts;
+use self::ownership::{Listed, Origin};
 use crate::error::AgentError;
 use crate::node::address_towards;
 use crate::options::DockerOptions;
@@ -164,20 +166,12 @@ pub struct Found {
 }
 
 impl Engine {
-    /// Containers that carry all the given labels.
+    /// Containers that carry all the given labels, except for copies that others have made of a Pod's.
     pub async fn find(&self, wanted: &[(&str, &str)]) -> Result<Vec<Found>, Error> {
-        let filters: Vec<String> = wanted.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let filters = HashMap::from([("label".to_owned(), filters)]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let list = self.docker.list_containers(Some(options)).await?;
-        let found = list.into_iter().filter_map(|summary| {
-            let running = summary.state.is_some_and(|state| {
-                use bollard::models::ContainerSummaryStateEnum as State;
-                matches!(state, State::RUNNING | State::PAUSED | State::RESTARTING)
-            });
-            Some(Found { id: summary.id?, labels: summary.labels.unwrap_or_default(), running })
-        });
-        Ok(found.collect())
+        let listed = self.list_all(wanted).await?.into_iter().filter(|container| container.origin != Origin::Copy);
+        let found =
+            |container: Listed| Found { running: container.is_running(), id: container.id, labels: container.labels };
+        Ok(listed.map(found).collect())
     }
 
     /// What there is of a Pod. `known` holds containers that had ended before;
@@ -200,11 +194,11 @@ impl Engine {
         Ok(inspected.network_settings.and_then(|settings| settings.sandbox_key).map(PathBuf::from))
     }
 
-    /// Whether a Pod has a live sandbox or a running container.
+    /// Whether a Pod has a live sandbox or a running container, or a copy of one runs on its data.
     pub(crate) async fn is_active(&self, uid: &str) -> Result<bool, Error> {
         // In this order: no container starts after its sandbox has ended.
         let is_live = namespaces::live(&self.data_dir, uid).await?.is_some();
-        Ok(is_live || self.find(&[(labels::UID, uid)]).await?.iter().any(|container| container.running))
+        Ok(is_live || self.list_with_twins(uid).await?.iter().any(Listed::is_running))
     }
 
     async fn container(&self, id: &str, inspect: &ContainerInspectResponse) -> Option<ContainerRecord> {
@@ -308,7 +302,7 @@ impl Engine {
     }
 
     /// Makes a container. What is left of an earlier attempt under the same
-    /// name is removed first, unless it runs.
+    /// name is removed first, unless it runs. A container of others keeps the name, and the error names it.
     pub async fn create(&self, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
         Ok(self.create_with_warnings(name, body).await?.id)
     }
@@ -317,17 +311,25 @@ impl Engine {
     pub(crate) async fn create_with_warnings(
         &self,
         name: &str,
-        body: ContainerCreateBody,
+        mut body: ContainerCreateBody,
     ) -> Result<bollard::models::ContainerCreateResponse, Error> {
+        let record = self.assign_record(&mut body);
         let options = || Some(CreateContainerOptionsBuilder::new().name(name).build());
         let made = match self.docker.create_container(options(), body.clone()).await {
             Err(error) if is_status(&error, 409) => {
+                let holder = self.docker.inspect_container(name, None::<InspectContainerOptions>).await?;
+                if record.is_some() && self.origin_of(&holder) != Origin::Agent {
+                    return Err(error);
+                }
                 let options_of_removal = RemoveContainerOptionsBuilder::new().v(true).build();
-                self.docker.remove_container(name, Some(options_of_removal)).await?;
+                self.docker.remove_container(holder.id.as_deref().unwrap_or(name), Some(options_of_removal)).await?;
                 self.docker.create_container(options(), body).await?
             }
             other => other?,
         };
+        if let Some(record) = record {
+            ownership::write_record(&record, &made.id).await;
+        }
         Ok(made)
     }
 

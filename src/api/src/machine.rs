@@ -27,6 +27,8 @@ pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
 pub const NO_SERVICES: &str = "DockerNetworkWithoutServices";
 /// The Node condition that is there while a published port is not served at some address. The node is not at fault.
 pub const PORTS_SKIPPED: &str = "PortsSkipped";
+/// The Node condition that is there while a container that is not Barque's writes to a unique Pod's volume.
+pub const FOREIGN_WRITER: &str = "ForeignWriter";
 /// The code of the refusal that tells a machine to run nothing, because another one is the node.
 pub const DUPLICATE: &str = "DuplicateMachine";
 

@@ -3,7 +3,7 @@
 
 use crate::fencing::WATCHDOG_CONDITION;
 use crate::k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
-use crate::machine::{DISK_LOW, DNS_UNAVAILABLE, DUPLICATE_CONDITION, PORTS_SKIPPED, UNFIT};
+use crate::machine::{DISK_LOW, DNS_UNAVAILABLE, DUPLICATE_CONDITION, FOREIGN_WRITER, PORTS_SKIPPED, UNFIT};
 
 /// The `PreferNoSchedule` taint of a node that has failed repeatedly.
 pub const UNRELIABLE: &str = "barque.dev/unreliable";
@@ -23,7 +23,8 @@ const KNOWN: [(&str, FaultKind); 8] = [
 ];
 /// Barque's other conditions. Encryption depends on a setting, and a machine may well have no watchdog.
 /// Unknown listeners only keep new ports off the node.
-const OWN: [&str; 6] = [READY, NETWORK, "PodTrafficUnencrypted", WATCHDOG_CONDITION, "ListenersUnknown", PORTS_SKIPPED];
+const OWN: [&str; 7] =
+    [READY, NETWORK, "PodTrafficUnencrypted", WATCHDOG_CONDITION, "ListenersUnknown", PORTS_SKIPPED, FOREIGN_WRITER];
 /// Words in other programs' types that are bad when `True`. They cover the defaults of node-problem-detector.
 const BAD_WORDS: &str =
     "corrupt deadlock error fail frequent notready pressure problem readonly shutdown unavailable unhealthy unready";

@@ -8,7 +8,7 @@
 use barque_api::Object;
 use barque_api::json::member;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::machine::{DISK_LOW, DNS_UNAVAILABLE, MachineIdentity, PORTS_SKIPPED, UNFIT};
+use barque_api::machine::{DISK_LOW, DNS_UNAVAILABLE, FOREIGN_WRITER, MachineIdentity, PORTS_SKIPPED, UNFIT};
 use barque_api::world::format_time;
 use barque_runtime::Record;
 use barque_store::Snapshot;
@@ -209,7 +209,9 @@ pub fn status(stored: &Map<String, Value>, agent: &Map<String, Value>, now: Time
     }
     let mut conditions = list(stored);
     // After a downgrade, the agent would never take these back.
-    for own in [UNFIT, DISK_LOW, DNS_UNAVAILABLE, PORTS_SKIPPED, barque_network::host::listeners::CONDITION] {
+    for own in
+        [UNFIT, DISK_LOW, DNS_UNAVAILABLE, PORTS_SKIPPED, FOREIGN_WRITER, barque_network::host::listeners::CONDITION]
+    {
         conditions.retain(|old| kind(old) != own || reported.iter().any(|new| kind(new) == own));
     }
     for mut condition in reported {

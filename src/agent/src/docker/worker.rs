@@ -169,8 +169,8 @@ pub struct Worker {
     saved: persisting::Saved,
     pub(super) seen: Observed,
     interruptions: Interruptions,
-    /// Containers that the node could not start. They are no attempts.
-    void: BTreeSet<String>,
+    /// Containers whose start this worker saw fail, through no fault of the node. Only such a failure is an attempt.
+    failed_starts: BTreeSet<String>,
     /// Paused containers, and when to unpause them.
     paused: BTreeMap<String, Timestamp>,
     /// Containers that failed their probes during a fault of the node. They are not ready, but are not restarted.
@@ -210,7 +210,7 @@ impl Worker {
             saved: persisting::Saved::default(),
             seen: Observed::default(),
             interruptions: Interruptions::default(),
-            void: BTreeSet::new(),
+            failed_starts: BTreeSet::new(),
             paused: BTreeMap::new(),
             pardoned: BTreeSet::new(),
             probers: BTreeMap::new(),

@@ -39,13 +39,24 @@ pub const SANDBOX_ID: &str = "barque.io/sandbox";
 pub const ATTACHED: &str = "barque.io/attached";
 /// The names of its variables from Secrets, joined by `=`, which no name contains.
 pub(crate) const SECRET_VARIABLES: &str = "barque.io/secret-variables";
+/// The file with the id of the container that the agent created under these labels.
+pub(crate) const RECORD: &str = "barque.io/record";
 
 /// Name of the sandbox among a Pod's containers; no container may be called so.
 pub const SANDBOX: &str = "POD";
 
 /// `barque_<container>_<pod>_<namespace>_<uid>_<attempt>`.
 pub fn container_name(desired: &Desired, container: &str, attempt: u32) -> String {
-    let (pod, namespace, uid) = (desired.name(), desired.namespace(), desired.uid());
+    join([container, desired.name(), desired.namespace(), desired.uid(), &attempt.to_string()])
+}
+
+/// The name that the agent gives a container with these labels.
+pub(crate) fn name_from(labels: &HashMap<String, String>) -> Option<String> {
+    let get = |key: &str| labels.get(key).map(String::as_str);
+    Some(join([get(CONTAINER)?, get(POD)?, get(NAMESPACE)?, get(UID)?, get(RESTART)?]))
+}
+
+fn join([container, pod, namespace, uid, attempt]: [&str; 5]) -> String {
     format!("barque_{container}_{pod}_{namespace}_{uid}_{attempt}")
 }
 

@@ -15,9 +15,11 @@ use crate::pods::model::{ContainerRecord, Observed, SandboxRecord};
 
 /// For the engine's recent events, which it has in memory.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(30);
-/// People send these to make a program reload, rotate its logs or stand still.
-const HARMLESS_SIGNALS: [Signal; 6] =
-    [Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGWINCH, Signal::SIGSTOP, Signal::SIGCONT];
+/// These ask any program to end. Others, such as SIGQUIT for a thread dump, do so only as a container's stop signal.
+const STOP_SIGNALS: [Signal; 3] = [Signal::SIGKILL, Signal::SIGTERM, Signal::SIGINT];
+/// The real-time signals, as Docker numbers them.
+const SIGRTMIN: i32 = 34;
+const SIGRTMAX: i32 = 64;
 
 /// One reading of a Pod.
 #[derive(Default)]
@@ -26,6 +28,8 @@ pub(crate) struct Reading {
     /// Containers and sandboxes that run although they have had their one run: someone started them by hand.
     pub revived: Vec<String>,
     pub paused: Vec<String>,
+    /// The containers and sandboxes that the engine calls running, with the pid of their first process.
+    pub pids: Vec<(String, i64)>,
 }
 
 /// What the engine's recent events say about a container's end.
@@ -40,7 +44,7 @@ pub(crate) struct Ending {
 impl Engine {
     /// An exit in `known` stays as it was first seen, since a start by hand overwrites the engine's record of it.
     pub(crate) async fn read(&self, uid: &str, known: &Observed) -> Result<Reading, Error> {
-        let Reading { mut seen, mut revived, mut paused } = Reading::default();
+        let Reading { mut seen, mut revived, mut paused, mut pids } = Reading::default();
         let mut sandboxes: Vec<SandboxRecord> = Vec::new();
         for found in self.find(&[(labels::UID, uid)]).await? {
             let has_ended = |old: &&ContainerRecord| old.id == found.id && old.exit().is_some_and(|it| !it.is_lost());
@@ -51,6 +55,9 @@ impl Engine {
             }
             let Some(inspect) = self.inspect(&found.id).await? else { continue };
             let state = inspect.state.clone().unwrap_or_default();
+            if let Some(pid) = state.pid.filter(|pid| *pid > 0 && state.running == Some(true)) {
+                pids.push((found.id.clone(), pid));
+            }
             // The engine keeps the time of an exit through a later start.
             if state.running == Some(true) && (ended.is_some() || time(state.finished_at.as_deref()).is_some()) {
                 revived.push(found.id.clone());
@@ -74,7 +81,7 @@ impl Engine {
         seen.stale_sandboxes = sandboxes.into_iter().map(|sandbox| sandbox.id).collect();
         seen.containers.sort_by(|a, b| (&a.name, a.restarts, &a.id).cmp(&(&b.name, b.restarts, &b.id)));
         revived.extend(superseded(&seen));
-        Ok(Reading { seen, revived, paused })
+        Ok(Reading { seen, revived, paused, pids })
     }
 
     /// A Pod's sandboxes that are no containers. It needs no call to the engine.
@@ -108,7 +115,7 @@ impl Engine {
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["kill", "stop", "die"])]);
         let options = EventsOptionsBuilder::new().since("1").until(&until).filters(&filters).build();
         let events = tokio::time::timeout(EVENTS_TIMEOUT, self.docker.events(Some(options)).collect::<Vec<_>>()).await;
-        let mut ending = Ending::default();
+        let (mut ending, mut signals) = (Ending::default(), Vec::new());
         for event in events.map_err(|_| Error::RequestTimeoutError)? {
             let event = event?;
             let attributes = event.actor.and_then(|actor| actor.attributes).unwrap_or_default();
@@ -119,15 +126,34 @@ impl Engine {
                     ending.exit = ending.exit.or_else(|| number("exitCode").zip(at));
                 }
                 // What follows an exit, such as the kill after a second start, has not caused it.
-                Some("kill") if ending.exit.is_none() => {
-                    ending.was_requested |= HARMLESS_SIGNALS.iter().all(|it| number("signal") != Some(*it as i32));
-                }
+                Some("kill") if ending.exit.is_none() => signals.extend(number("signal")),
                 Some("stop") => ending.was_requested = true,
                 _ => {}
             }
         }
+        // `docker stop` logs its own event only after the exit, which may be too late for this reading.
+        if !ending.was_requested && !signals.is_empty() {
+            let named = self.inspect(id).await?.and_then(|inspect| inspect.config?.stop_signal);
+            ending.was_requested = signals.into_iter().any(|signal| asks_to_stop(signal, named.as_deref()));
+        }
         Ok(ending)
     }
+}
+
+fn asks_to_stop(signal: i32, stop_signal: Option<&str>) -> bool {
+    STOP_SIGNALS.iter().any(|known| *known as i32 == signal) || stop_signal.and_then(signal_number) == Some(signal)
+}
+
+/// Docker takes a number, or a name in either case, with or without `SIG`.
+fn signal_number(text: &str) -> Option<i32> {
+    let upper = text.to_uppercase();
+    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
+    for (prefix, base) in [("RTMIN", SIGRTMIN), ("RTMAX", SIGRTMAX)] {
+        if let Some(offset) = name.strip_prefix(prefix) {
+            return if offset.is_empty() { Some(base) } else { base.checked_add(offset.parse().ok()?) };
+        }
+    }
+    name.parse().ok().or_else(|| format!("SIG{name}").parse::<Signal>().ok().map(|signal| signal as i32))
 }
 
 /// The attempts that run beside a later one. An agent that had lost its history may have counted from 0 again.
@@ -142,6 +168,23 @@ fn superseded(seen: &Observed) -> impl Iterator<Item = String> {
 mod tests {
     use super::*;
     use crate::pods::testing::{at, exited, record, running, seen};
+
+    #[test]
+    fn a_thread_dump_or_a_reload_is_no_request_to_stop() {
+        for (signal, stop_signal, is_request) in [
+            (3, None, false),
+            (1, Some("SIGQUIT"), false),
+            (10, Some(""), false),
+            (9, None, true),
+            (15, Some("SIGQUIT"), true),
+            (3, Some("SIGQUIT"), true),
+            (28, Some("winch"), true),
+            (10, Some("10"), true),
+            (37, Some("SIGRTMIN+3"), true),
+        ] {
+            assert_eq!(asks_to_stop(signal, stop_signal), is_request, "{signal} {stop_signal:?}");
+        }
+    }
 
     #[test]
     fn only_the_latest_attempt_may_run() {

@@ -4,6 +4,8 @@
 //! back into it keeps restart counts, back-off and terminal phases right without
 //! either knowing about pruning.
 
+use std::collections::BTreeSet;
+
 use barque_api::k8s_openapi::api::core::v1::{Container, ContainerStateTerminated, ContainerStatus, PodStatus};
 use barque_api::k8s_openapi::jiff::Timestamp;
 
@@ -58,6 +60,18 @@ pub fn merge(known: &Observed, mut fresh: Observed, now: Timestamp) -> Observed 
         fresh.sandbox = known.sandbox.clone().map(|old| SandboxRecord { running: false, ips: Vec::new(), ..old });
     }
     fresh
+}
+
+/// Takes back the failed starts that no agent saw fail: not this one, whose own are in `failed`, nor an earlier one.
+/// Docker cancels a start when its client goes away, and records that like a missing command. If the fault is the
+/// container's, it fails again.
+pub(crate) fn void_unseen_starts(desired: &Desired, known: &Observed, failed: &BTreeSet<String>, fresh: &mut Observed) {
+    for record in fresh.containers.iter_mut().filter(|record| record.exit().is_some_and(|exit| exit.start_error)) {
+        let is_known = known.containers.iter().any(|old| old.id == record.id && old.exit().is_some());
+        if !is_known && !failed.contains(&record.id) && desired.reported(&record.id).is_none() {
+            record.state = RunState::Created;
+        }
+    }
 }
 
 /// Adds containers that only the Pod's status knows: an older agent ran them, or
@@ -186,6 +200,26 @@ mod tests {
                 assert_eq!(outcome(&pod, &pruned), outcome(&pod, &known));
             }
         }
+    }
+
+    #[test]
+    fn a_start_that_no_agent_saw_fail_is_no_attempt() {
+        let exit = Exit { start_error: true, ..Exit::with_code(128, None, at(3)) };
+        let found = seen(vec![record("i", 0, exited(0, 2)), record("a", 0, RunState::Exited(exit))]);
+        let read = |pod: &Desired, known: &Observed, failed: &BTreeSet<String>| {
+            let mut fresh = found.clone();
+            void_unseen_starts(pod, known, failed, &mut fresh);
+            fresh
+        };
+        let (mut pod, nothing, none) = (pod("Never"), Observed::default(), BTreeSet::new());
+        let (actions, status) = outcome(&pod, &read(&pod, &nothing, &none));
+        assert!(matches!(actions[..], [Action::Start { restarts: 0, .. }]), "{actions:?}");
+        assert_eq!(status.phase.as_deref(), Some("Pending"));
+
+        assert_eq!(read(&pod, &nothing, &["a-0".to_owned()].into()), found);
+        assert_eq!(read(&pod, &found, &none), found);
+        Arc::make_mut(&mut pod.pod).status = Some(outcome(&pod, &found).1);
+        assert_eq!(read(&pod, &nothing, &none), found);
     }
 
     #[test]

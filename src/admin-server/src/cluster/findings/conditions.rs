@@ -3,7 +3,7 @@
 use barque_admin::findings::Severity::{self, Critical, Info, Warning};
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition};
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::machine::{MEMORY_CGROUP, PORTS_SKIPPED};
+use barque_api::machine::{FOREIGN_WRITER, MEMORY_CGROUP, PORTS_SKIPPED};
 use barque_api::node_health::{self, FaultKind, Verdict};
 use barque_controllers::unfit_cause;
 
@@ -135,6 +135,21 @@ fn with_skipped_ports(node: &Node) -> Option<Fault> {
     })
 }
 
+/// Not in the verdict: the fault is one Pod's, and the node suits all others.
+fn with_foreign_writer(node: &Node) -> Option<Fault> {
+    let message = find(node, FOREIGN_WRITER)?.message.as_deref()?;
+    Some(Fault {
+        code: "ForeignWriter",
+        subject: String::new(),
+        severity: Critical,
+        effect: format!("cannot keep other programs off a unique Pod's volume: {}", quote(message)),
+        remedy:
+            "stop that container with `docker stop`; see docs/reference/node-failure.md#containers-of-other-programs"
+                .to_owned(),
+        since: changed_at(node, FOREIGN_WRITER),
+    })
+}
+
 /// A silent node's conditions are stale, and do not count.
 pub fn faults(node: &Node) -> Vec<Fault> {
     let mut found: Vec<Fault> = Vec::new();
@@ -146,6 +161,7 @@ pub fn faults(node: &Node) -> Vec<Fault> {
     }
     found.extend(without_memory_cgroup(node));
     found.extend(with_skipped_ports(node));
+    found.extend(with_foreign_writer(node));
     found
 }
 

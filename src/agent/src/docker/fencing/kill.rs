@@ -3,7 +3,6 @@
 //! The first to prove that nothing runs or can start ends the wait. Removing the containers
 //! takes long on a busy machine, and comes afterwards.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,7 +10,6 @@ use std::time::Duration;
 use barque_cgroups::Group;
 use bollard::errors::Error;
 use bollard::models::ContainerSummaryStateEnum as State;
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures::future::join_all;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -20,7 +18,7 @@ use tokio::time::sleep;
 use super::{RETRY, SLOW_POLL, TICK};
 use crate::docker::DockerRuntime;
 use crate::docker::namespaces::lifetime::kill_strays_of;
-use crate::engine::{Engine, labels, message};
+use crate::engine::{Engine, Found, labels, message};
 use crate::fencing::Fencing;
 use crate::fencing::lease::Gate;
 use crate::threads::aside;
@@ -108,12 +106,12 @@ impl DockerRuntime {
     pub(super) fn remove_killed(&self, fencing: Arc<Fencing>, uid: String) {
         let engine = self.shared.engine.clone();
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
-            let Ok(found) = list(&engine, &uid).await else { return };
+            let Ok(found) = engine.find(&[(labels::UID, &uid)]).await else { return };
             // Once the lease is back, the list may hold new containers.
             if fencing.standing(&uid).is_none_or(|standing| standing.gate != Gate::Lost) {
                 return;
             }
-            for (id, _) in found {
+            for Found { id, .. } in found {
                 if let Err(error) = engine.remove(&id).await {
                     tracing::warn!(container = id, error = message(&error), "cannot remove a killed container");
                 }
@@ -184,12 +182,11 @@ async fn end(engine: &Engine, id: &str, life: Life) -> Result<(), Error> {
     if life == Life::Running { engine.kill(id, "SIGKILL").await } else { engine.remove(id).await }
 }
 
-/// A Pod's containers, its sandboxes included.
+/// A Pod's containers, its sandboxes included. Also the copies that run with its mounts, although they are not the
+/// agent's: the replacement starts when the lease ends, and the only other way to stop them is the machine's reset.
 async fn list(engine: &Engine, uid: &str) -> Result<Vec<(String, Life)>, Error> {
-    let filters = HashMap::from([("label".to_owned(), vec![format!("{}={uid}", labels::UID)])]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let summaries = engine.docker.list_containers(Some(options)).await?;
-    Ok(summaries.into_iter().filter_map(|summary| Some((summary.id?, Life::of(summary.state)))).collect())
+    let listed = engine.list_with_twins(uid).await?;
+    Ok(listed.into_iter().map(|container| (container.id, Life::of(container.state))).collect())
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::blocking;
 use crate::docker::worker::Shared;
+use crate::engine::ownership::Origin;
 use crate::engine::{Engine, is_status, labels, message};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -156,6 +157,7 @@ impl Catalog {
 
     async fn refresh(&self, engine: &Engine, id: String, hierarchy: Option<&Hierarchy>) -> Result<(), Error> {
         let entry = match engine.docker.inspect_container(&id, None::<InspectContainerOptions>).await {
+            Ok(seen) if engine.origin_of(&seen) != Origin::Agent => None,
             Ok(seen) => Entry::new(seen, hierarchy),
             Err(error) if is_status(&error, 404) => None,
             // One broken container must not hide the others.

@@ -64,7 +64,7 @@ impl Worker {
         let exists = |id: &String| self.seen.containers.iter().any(|record| record.id == *id);
         self.memory.resized.retain(exists);
         self.memory.unhealthy.retain(exists);
-        self.void.retain(exists);
+        self.failed_starts.retain(exists);
         self.memory.forced_at.retain(|id, _| running(id));
         self.memory.not_resized.retain(|id, _| running(id));
         self.cancel_stale_pulls(desired);

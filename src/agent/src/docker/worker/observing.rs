@@ -5,6 +5,7 @@ use bollard::errors::Error;
 
 use super::outside::NewExit;
 use super::*;
+use crate::docker::missed_exits;
 use crate::docker::namespaces::lifetime;
 use crate::engine::namespaces::is_mounted;
 use crate::engine::reading::Reading;
@@ -22,9 +23,10 @@ impl Worker {
     /// Brings `seen` up to date, however long the engine takes.
     pub(super) async fn observe(&mut self) {
         let (since, mut failed) = (Instant::now(), false);
-        loop {
+        let pids = loop {
             let (shared, known) = (Arc::clone(&self.shared), self.seen.clone());
-            let view = View { known, void: self.void.clone(), is_first: self.memory.status.is_none() };
+            let view =
+                View { known, failed_starts: self.failed_starts.clone(), is_first: self.memory.status.is_none() };
             let mut reading = Box::pin(read(shared, self.latest(), view));
             let result = loop {
                 match tokio::time::timeout(ENGINE_PAUSE, &mut reading).await {
@@ -33,12 +35,12 @@ impl Worker {
                 }
             };
             match result {
-                Ok((Reading { seen, paused, .. }, exits)) => {
+                Ok((Reading { seen, paused, pids, .. }, exits)) => {
                     self.log_exits(&seen);
                     self.seen = seen;
                     self.classify(exits);
                     self.note_paused(paused);
-                    break;
+                    break pids;
                 }
                 Err(_) if failed => {}
                 Err(error) => {
@@ -49,7 +51,7 @@ impl Worker {
             failed = true;
             self.carry_on(true).await;
             sleep(ENGINE_PAUSE).await;
-        }
+        };
         // systemd clears this setting when it reloads, and when a container is resized.
         for record in self.seen.containers.iter().filter(|record| record.running()) {
             self.group_oom_kills(&record.id);
@@ -61,9 +63,32 @@ impl Worker {
         {
             self.find_dead(false).await;
         }
+        self.find_missed_exits(pids).await;
         if self.memory.status.is_none() {
             let (desired, now) = (self.latest(), self.now());
             history::recall(&desired, &mut self.seen, now);
+        }
+    }
+
+    /// A container without a process is not ready, and ends when Docker has fetched its exit.
+    async fn find_missed_exits(&mut self, pids: Vec<(String, i64)>) {
+        // Its death is known without Docker then, and Docker could not fetch anything.
+        if self.shared.processes.is_runtime_down.load(Ordering::Relaxed) {
+            return;
+        }
+        let socket = self.shared.site.read().docker.socket.clone();
+        match missed_exits::find(socket, pids).await {
+            Ok(ids) => {
+                for id in ids {
+                    tracing::debug!(container = id, "Docker calls a container running that has no process");
+                    missed_exits::notify_docker(self.shared.engine.clone(), id.clone());
+                    // A sandbox there would say that none of its containers has a process.
+                    if self.seen.containers.iter().any(|record| record.id == id) {
+                        self.memory.dead.insert(id);
+                    }
+                }
+            }
+            Err(error) => tracing::warn!(%error, "cannot tell whether containers have a process"),
         }
     }
 
@@ -114,14 +139,20 @@ impl Worker {
 /// What a worker knows before a reading.
 struct View {
     known: Observed,
-    /// See [`Worker::void`].
-    void: BTreeSet<String>,
+    /// See [`Worker::failed_starts`].
+    failed_starts: BTreeSet<String>,
     /// Without a record of a container, its exit may then be old.
     is_first: bool,
 }
 
 async fn read(shared: Arc<Shared>, desired: Arc<Desired>, view: View) -> Result<(Reading, Vec<NewExit>), Error> {
-    let View { mut known, void, is_first } = view;
+    let View { mut known, failed_starts, is_first } = view;
+    if is_first {
+        let ids = known_ids(&desired, &known);
+        if !ids.is_empty() {
+            shared.engine.adopt(desired.uid(), &ids).await?;
+        }
+    }
     let mut fresh = list(&shared, &desired, &known).await?;
     let socket = shared.site.read().docker.socket.clone();
     let was_stopped =
@@ -129,9 +160,7 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, view: View) -> Result<
     if was_stopped {
         fresh = list(&shared, &desired, &known).await?;
     }
-    for record in fresh.seen.containers.iter_mut().filter(|record| void.contains(&record.id) && !record.running()) {
-        record.state = RunState::Created;
-    }
+    history::void_unseen_starts(&desired, &known, &failed_starts, &mut fresh.seen);
     let before = known.clone();
     for record in &mut known.containers {
         if let RunState::Running { started_at } = record.state
@@ -156,6 +185,14 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, view: View) -> Result<
         exits.push(NewExit { id: record.id.clone(), is_outage, was_requested });
     }
     Ok((Reading { seen, ..fresh }, exits))
+}
+
+/// The containers that an earlier agent took for the Pod's, by its checkpoint and by the Pod's status.
+fn known_ids(desired: &Desired, known: &Observed) -> BTreeSet<String> {
+    let statuses = desired.pod.status.iter().flat_map(history::containers);
+    let reported = statuses.filter_map(|status| status.container_id.as_deref()?.strip_prefix("docker://"));
+    let saved = known.containers.iter().map(|record| record.id.as_str());
+    saved.chain(known.sandbox.as_ref().map(|sandbox| sandbox.id.as_str())).chain(reported).map(str::to_owned).collect()
 }
 
 /// Reads the Pod, after killing what was started by hand. It gets no grace: its successor may be writing already.

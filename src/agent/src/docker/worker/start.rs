@@ -10,6 +10,7 @@ use barque_api::typed::to_value;
 use super::Worker;
 use crate::docker::create::{self, Parts};
 use crate::docker::devices;
+use crate::docker::foreign::Guarded;
 use crate::docker::mounts::adapt::adapt;
 use crate::docker::mounts::populate::populate;
 use crate::engine::namespaces::Mounts;
@@ -57,6 +58,14 @@ impl Worker {
         }
         let Some(present) = self.image_for(desired, container, &path).await else { return Ok(Start::Postponed) };
         if self.only_describe(desired, container, &present.id).await? {
+            return Ok(Start::Postponed);
+        }
+        if kind != Kind::Ephemeral
+            && let Some(writer) = self.foreign_writer(desired).await?
+        {
+            let problem =
+                format!("the Docker container {writer} is not Barque's, and writes to the Pod's volumes; stop it");
+            self.start_failed(desired, &path, name, barque_api::uniqueness::WAITING, problem);
             return Ok(Start::Postponed);
         }
         let image_id = registry::status_id(&present, container.image.as_deref());
@@ -207,6 +216,10 @@ impl Worker {
             if let Some(failure) = self.memory.starts.get_mut(name) {
                 failure.retry_at = Timestamp::UNIX_EPOCH;
             }
+            // Without a response, nobody has seen the start end.
+            if matches!(error, bollard::errors::Error::DockerResponseServerError { .. }) {
+                self.failed_starts.insert(id.clone());
+            }
             // Its error is no guide: a missing runc reads like a missing command.
             return Ok(Start::Failed(id));
         }
@@ -237,6 +250,16 @@ impl Worker {
             self.hook(desired, &id, container, handler, false);
         }
         Ok(Start::Running(id))
+    }
+
+    /// A container of others beside which a unique Pod must not start.
+    async fn foreign_writer(&self, desired: &Desired) -> Result<Option<String>, bollard::errors::Error> {
+        let engine = &self.shared.engine;
+        let Some(guarded) = Guarded::of(&engine.data_dir, desired, || self.shared.csi_sources(desired)) else {
+            return Ok(None);
+        };
+        let writer = engine.list_all(&[]).await?.into_iter().find(|container| guarded.is_written_by(container));
+        Ok(writer.map(|container| format!("{:.12} ({})", container.id, container.name)))
     }
 
     fn start_failed(&mut self, desired: &Desired, path: &str, name: &str, reason: &str, problem: String) {

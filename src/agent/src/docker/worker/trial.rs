@@ -117,7 +117,7 @@ impl Worker {
         if let Some(failure) = self.memory.starts.get_mut(name) {
             failure.retry_at = retry_at;
         }
-        self.void.insert(id.clone());
+        self.failed_starts.remove(&id);
         if let Err(error) = self.shared.engine.remove(&id).await {
             tracing::debug!(container = id, error = message(&error), "cannot remove a container that did not start");
         }

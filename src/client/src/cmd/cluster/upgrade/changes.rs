@@ -662,6 +662,17 @@ pub const CHANGES: &[Change] = &[
         ),
         remedy: Sentence::text("suspend what applies a workload while it must stay stopped"),
     },
+    Change {
+        code: "ForeignWriters",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "A unique Pod starts no container while one that is not Barque's has its claim mounted for writing, and \
+             the status reports that container.",
+        ),
+        remedy: Sentence::text("mount the claim's directory read-only in such a container"),
+    },
 ];
 
 fn lacks_generation_5(flags: &Flags) -> bool {

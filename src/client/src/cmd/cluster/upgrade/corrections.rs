@@ -36,6 +36,10 @@ const CORRECTIONS: &[(&str, &str)] = &[
     ("ComposeJobsFirst", "a service with a volume was stopped for a migration, and stayed down when that failed"),
     ("AddOnRights", "in a cluster without teams, a cluster-wide add-on could not add a path to an application's host"),
     ("ScaleOwnership", "Helm could neither upgrade nor roll back a release that had been scaled to 0"),
+    (
+        "ForeignWriters",
+        "a container that a dashboard had recreated wrote to a claim beside its Pod, with a clean status",
+    ),
 ];
 
 /// Whether it comes with the options of new clusters, and stays away while they are off or unset.
