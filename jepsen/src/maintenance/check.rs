@@ -69,7 +69,7 @@ pub fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-fn has_condition(object: &Value, kind: &str) -> bool {
+pub fn has_condition(object: &Value, kind: &str) -> bool {
     list(&object["status"], "conditions").any(|it| it["type"] == kind && it["status"] == "True")
 }
 

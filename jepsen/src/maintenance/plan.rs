@@ -35,6 +35,14 @@ pub enum Fault {
     RestartContainerd,
     /// containerd is stopped for 15 or 75 s.
     StopContainerd,
+    /// Jobs finish while containerd is stopped, so that Docker misses their exits.
+    MissExit,
+    /// A database's container is stopped, and a copy starts with its name, settings and labels.
+    Recreate,
+    /// The agent is restarted while Jobs start.
+    RestartAgent,
+    /// Jobs get SIGQUIT, survive it, and finish.
+    ThreadDump,
 }
 
 /// A fault, and its circumstances. Each fault uses those that concern it.

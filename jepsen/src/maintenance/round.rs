@@ -5,23 +5,32 @@ use std::time::Duration;
 use barque_history::Violation;
 use barque_tests::engine::{self, HOST};
 use barque_tests::hosts::Daemon;
+use barque_tests::wait::poll;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::check::{Container, Process, name_of};
+use super::check::{Container, Process, has_condition, name_of};
 use super::node::Node;
 use super::plan::{Fault, Round};
-use super::workload::Workload;
+use super::workload::{Kind, Workload};
 use crate::failure::{Harness, violation};
 
 /// Added to the quiet time before a fault: a container that is interrupted again within 5 s rightly backs off.
 const REST: Duration = Duration::from_secs(4);
+/// For the report of a copy, and for the time that the agent would need to remove it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long the agent runs between restarts, so that some of them meet a start.
+const AGENT_LIFETIMES: [Duration; 3] =
+    [Duration::from_millis(400), Duration::from_millis(900), Duration::from_millis(1400)];
 
 /// Plays a round on a node that has settled.
 pub async fn play(node: &mut Node, round: &Round) -> Harness<Vec<Violation>> {
     sleep(REST).await;
     let before = node.seen.processes.clone();
     let mut spared = before.clone();
-    if round.agent_down {
+    // These faults are about what a running agent does.
+    let agent_down = round.agent_down && !matches!(round.fault, Fault::Recreate | Fault::RestartAgent);
+    if agent_down {
         node.note("stop the agent");
         node.hosts.stop(HOST, Daemon::Agent).await;
     }
@@ -37,8 +46,40 @@ pub async fn play(node: &mut Node, round: &Round) -> Harness<Vec<Violation>> {
             Vec::new()
         }
         Fault::RestartContainerd | Fault::StopContainerd => restart_containerd(node, round).await?,
+        Fault::MissExit => {
+            node.note("stop containerd");
+            engine::stop_containerd(&node.hosts).await;
+            let jobs = round.choose(running_jobs(node));
+            finish(node, &jobs, &mut spared).await?;
+            node.note("start containerd");
+            engine::start_containerd(&node.hosts).await;
+            node.hosts.until(HOST, "docker images --quiet").await;
+            Vec::new()
+        }
+        Fault::Recreate => recreate(node, round, &mut spared).await?,
+        Fault::RestartAgent => {
+            // Their successors are what starts.
+            let jobs = running_jobs(node);
+            finish(node, &jobs, &mut spared).await?;
+            for lifetime in AGENT_LIFETIMES {
+                node.note("restart the agent");
+                node.hosts.stop(HOST, Daemon::Agent).await;
+                node.hosts.start(HOST, Daemon::Agent);
+                sleep(lifetime).await;
+            }
+            Vec::new()
+        }
+        Fault::ThreadDump => {
+            let jobs = round.choose(running_jobs(node));
+            for process in before.iter().filter(|process| jobs.iter().any(|job| job.name() == process.workload)) {
+                node.note(&format!("docker kill --signal QUIT {:.12} ({})", process.container, process.workload));
+                node.hosts.sh(HOST, &format!("docker kill --signal QUIT {}", process.container)).await.ok();
+            }
+            finish(node, &jobs, &mut spared).await?;
+            Vec::new()
+        }
     };
-    if round.agent_down {
+    if agent_down {
         node.note("start the agent");
         node.hosts.start(HOST, Daemon::Agent);
     }
@@ -76,6 +117,52 @@ async fn by_hand(node: &mut Node, round: &Round, verb: &str, spared: &mut Vec<Pr
     found
 }
 
+fn running_jobs(node: &Node) -> Vec<Workload> {
+    node.workloads.iter().filter(|workload| workload.is_running_job()).cloned().collect()
+}
+
+async fn finish(node: &mut Node, jobs: &[Workload], spared: &mut Vec<Process>) -> Harness<()> {
+    for job in jobs {
+        node.finish(job).await?;
+        spared.retain(|process| process.workload != job.name());
+    }
+    Ok(())
+}
+
+/// The copy must be reported and left alone. It only sleeps, so that the claim's log stays that of the Pod.
+async fn recreate(node: &Node, round: &Round, spared: &mut Vec<Process>) -> Harness<Vec<Violation>> {
+    let databases = node.workloads.iter().filter(|workload| workload.kind == Kind::Database).map(Workload::name);
+    let database = round.choose(databases.collect()).pop().ok_or("there is no database")?;
+    let at = spared.iter().position(|process| process.workload == database).ok_or("a database has no process")?;
+    let old = spared.remove(at).container;
+    node.note(&format!("recreate {old:.12} ({database})"));
+    let inspected: Value = serde_json::from_str(&node.hosts.sh(HOST, &format!("docker inspect {old}")).await.ok())?;
+    let (name, mut copy) = (inspected[0]["Name"].as_str().unwrap_or_default(), inspected[0]["Config"].clone());
+    copy["HostConfig"] = inspected[0]["HostConfig"].clone();
+    (copy["Entrypoint"], copy["Cmd"]) = (json!(["sleep"]), json!(["1000000"]));
+    let name = name.trim_start_matches('/');
+    let script = format!(
+        "set -e; docker stop {old}; docker rename {old} {name}-old
+        curl -sSf --noproxy '*' --unix-socket /run/docker.sock -H 'Content-Type: application/json' -d @- \
+            'http://localhost/containers/create?name={name}' <<'COPY'\n{copy}\nCOPY
+        docker start {name}; docker rm {old}"
+    );
+    node.hosts.sh(HOST, &script).await.ok();
+    let reported = poll(REPORT_TIMEOUT, Duration::from_secs(1), || async {
+        let object = node.hosts.get(&format!("/api/v1/nodes/{HOST}")).await?;
+        if has_condition(&object, "ForeignWriter") { Ok(()) } else { Err("the node does not report it".to_owned()) }
+    });
+    let mut found = Vec::new();
+    if reported.await.is_err() {
+        found.push(violation("unreported-writer", format!("the copy of {database} is not reported")));
+    }
+    if node.hosts.sh(HOST, &format!("docker ps --quiet --filter 'name={name}$'")).await.ok().trim().is_empty() {
+        found.push(violation("touched-copy", format!("the copy of {database} was stopped or removed")));
+    }
+    node.hosts.sh(HOST, &format!("docker rm --force {name}")).await.ok();
+    Ok(found)
+}
+
 async fn restart_docker(node: &mut Node, round: &Round, spared: &mut Vec<Process>) -> Harness<()> {
     if round.fault == Fault::KillDocker {
         node.note(&format!("kill dockerd, which has live-restore={}", node.live_restore));
@@ -85,11 +172,8 @@ async fn restart_docker(node: &mut Node, round: &Round, spared: &mut Vec<Process
         engine::stop_docker(&node.hosts).await;
     }
     if node.live_restore && round.live_restore {
-        let jobs: Vec<Workload> = node.workloads.iter().filter(|it| it.is_running_job()).cloned().collect();
-        for job in round.choose(jobs) {
-            node.finish(&job).await?;
-            spared.retain(|process| process.workload != job.name());
-        }
+        let jobs = round.choose(running_jobs(node));
+        finish(node, &jobs, spared).await?;
     } else {
         spared.clear();
     }
@@ -126,9 +210,6 @@ async fn finish_interrupted_jobs(node: &mut Node, before: &[Process]) -> Harness
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
-    for job in &jobs {
-        node.finish(job).await?;
-        spared.retain(|process| process.workload != job.name());
-    }
+    finish(node, &jobs, &mut spared).await?;
     node.settle(&spared).await
 }

@@ -1,4 +1,4 @@
-//! The workloads and their manifests. Each has one process, which exits with 0 on SIGTERM.
+//! The workloads and their manifests. Each has one process, which exits with 0 on SIGTERM, and survives SIGQUIT.
 
 use barque_tests::docker;
 use serde_json::{Value, json};
@@ -84,7 +84,8 @@ impl Workload {
     pub fn manifest(&self) -> Value {
         let name = self.name();
         let labels = json!({"workload": name});
-        let command = json!(["sh", "-c", format!("trap 'exit 0' TERM; {}", self.script()), format!("{MARK}{name}")]);
+        let command =
+            json!(["sh", "-c", format!("trap 'exit 0' TERM; trap : QUIT; {}", self.script()), format!("{MARK}{name}")]);
         let mut main = json!({"name": "main", "image": docker::IMAGE, "command": command});
         let mut template = json!({"metadata": {"labels": labels}, "spec": {"terminationGracePeriodSeconds": 5}});
         if self.has_sandbox_container {
