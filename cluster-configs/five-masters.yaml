@@ -34,6 +34,7 @@ releases: {strict: true}
 teams: {wildcardsOwnNames: true}
 traefik: {strict: true}
 ports: {allAddresses: true}
+identities: {kubernetes: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan

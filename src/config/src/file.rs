@@ -21,6 +21,7 @@ use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::ceph::CephConfig;
 use crate::connections::ConnectionsConfig;
+use crate::identities::IdentitiesConfig;
 use crate::images::ImagesConfig;
 use crate::leadership::LeadershipConfig;
 use crate::nodes::NodesConfig;
@@ -110,6 +111,8 @@ pub(crate) struct MasterFile {
     pub notifications: NotificationsConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub ports: PortsConfig,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub identities: IdentitiesConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub releases: ReleasesConfig,
     #[serde(default, skip_serializing_if = "is_default")]

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::ceph::CephConfig;
 use crate::file::{self, Failover, MasterFile, Volumes};
+use crate::identities::IdentitiesConfig;
 use crate::images::ImagesConfig;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
@@ -47,6 +48,8 @@ pub struct MasterConfig {
     pub traefik: TraefikConfig,
     /// Where nodes serve published ports.
     pub ports: PortsConfig,
+    /// Who the built-in components are to admission and audit.
+    pub identities: IdentitiesConfig,
 }
 
 impl MasterConfig {
@@ -106,6 +109,7 @@ impl From<ServerConfig> for MasterConfig {
             teams: TeamsConfig::default(),
             traefik: TraefikConfig::default(),
             ports: PortsConfig::default(),
+            identities: IdentitiesConfig::default(),
         }
     }
 }
@@ -129,6 +133,7 @@ macro_rules! conversions {
                     teams: file.teams,
                     traefik: file.traefik,
                     ports: file.ports,
+                    identities: file.identities,
                 }
             }
         }
@@ -151,6 +156,7 @@ macro_rules! conversions {
                     teams: config.teams,
                     traefik: config.traefik,
                     ports: config.ports,
+                    identities: config.identities,
                 }
             }
         }

@@ -13,6 +13,7 @@ use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::connections::ConnectionsConfig;
 use crate::file::{self, Failover, Volumes};
+use crate::identities::IdentitiesConfig;
 use crate::images::ImagesConfig;
 use crate::leadership::LeadershipConfig;
 use crate::master::MasterConfig;
@@ -89,6 +90,7 @@ pub struct MasterOverlay {
     pub nodes: NodesConfig,
     pub(crate) notifications: NotificationsConfig,
     pub(crate) ports: PortsConfig,
+    pub(crate) identities: IdentitiesConfig,
     pub(crate) releases: ReleasesConfig,
     pub(crate) teams: TeamsConfig,
     pub(crate) traefik: TraefikConfig,
@@ -169,6 +171,7 @@ impl MasterOverlay {
         config.teams = self.teams;
         config.traefik = self.traefik;
         config.ports = self.ports;
+        config.identities = self.identities;
         config.notifications.clone_from(&self.notifications);
         if let Some(failover) = &self.failover {
             config.failover = failover.base();

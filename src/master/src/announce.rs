@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::{MasterIdentity, Pipeline, RequestContext};
+use barque_apiserver::{MasterIdentity, Pipeline};
 use barque_config::ServerConfig;
 use barque_pki::CertificatePaths;
 use barque_process::files;
@@ -97,7 +97,7 @@ pub async fn introduce(config: &ServerConfig, peer: &str) -> bool {
 
 /// Announces the master, again and again, until `shutdown`.
 pub async fn run(pipeline: Arc<Pipeline>, master: MasterIdentity, shutdown: CancellationToken) {
-    let context = RequestContext::internal("apiserver", None);
+    let context = pipeline.context_of("apiserver", None);
     loop {
         let pause = match pipeline.announce(&context, &master).await {
             Ok(_) => MasterIdentity::RENEWAL,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::{Object, cron, hex};
+use barque_apiserver::Pipeline;
 use barque_apiserver::pipeline::releases::{Policy, Release, health, previous_template};
-use barque_apiserver::{Pipeline, RequestContext};
 use barque_runtime::{DutyContext, Index, Loop, LoopError, Pass};
 use barque_store::tables::{Table, registry};
 use barque_store::{Op, Record, Revision, Snapshot};
@@ -239,7 +239,7 @@ impl Workloads {
             None => "there is no earlier template".to_owned(),
             Some(_) if is_late => "it is too late after the change".to_owned(),
             Some(good) => {
-                let request = RequestContext::internal(NAME, Some(self.context.token.term()));
+                let request = self.pipeline.context_of(NAME, Some(self.context.token.term()));
                 match self.pipeline.restore_template(&request, workload, good).await {
                     Ok(None) => return Ok(()),
                     Ok(Some(restored)) => {

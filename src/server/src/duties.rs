@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::{ApiService, NodeProxy, Pipeline, RequestContext};
+use barque_apiserver::{ApiService, NodeProxy, Pipeline};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
 use barque_config::generations::Feature;
@@ -162,7 +162,7 @@ impl Loop for &Bootstrap {
     const WATCHES: &'static [&'static str] = &[];
 
     async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
-        let request = RequestContext::internal("bootstrap", Some(pass.context.token.term()));
+        let request = self.pipeline.context_of("bootstrap", Some(pass.context.token.term()));
         self.pipeline.bootstrap(&request, Some(self.service.clone())).await?;
         barque_apiserver::reconcile_rbac(&self.pipeline, &request).await?;
         Ok(())

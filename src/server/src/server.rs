@@ -173,6 +173,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let registry = Arc::new(barque_api::kinds::builtin().with(barque_api::kinds::measured()));
     let pipeline =
         Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
+    pipeline.set_kubernetes_identities(config.identities.kubernetes == Some(true));
     let callbacks = barque_sessions::CallbackService::new(Arc::clone(store.view()));
     let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone(), callbacks.clone()));
     pipeline.outbound().reach_pods(node_streams.clone(), config.pod_networks.routed_ranges());

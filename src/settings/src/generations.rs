@@ -38,6 +38,7 @@ pub enum Feature {
     BackUpImages,
     CollectGarbage,
     AllAddresses,
+    KubernetesIdentities,
 }
 
 /// One default.
@@ -248,12 +249,19 @@ pub const GENERATIONS: &[Generation] = &[
     },
     Generation {
         number: 7,
-        options: &["ports"],
-        rows: &[Row {
-            feature: Feature::AllAddresses,
-            setting: Some(("ports.allAddresses", "true")),
-            change: "Ingresses and published ports answer at every address of their nodes, public ones included.",
-        }],
+        options: &["identities", "ports"],
+        rows: &[
+            Row {
+                feature: Feature::AllAddresses,
+                setting: Some(("ports.allAddresses", "true")),
+                change: "Ingresses and published ports answer at every address of their nodes, public ones included.",
+            },
+            Row {
+                feature: Feature::KubernetesIdentities,
+                setting: Some(("identities.kubernetes", "true")),
+                change: "Admission and audit see controllers and nodes as in Kubernetes, not in system:masters.",
+            },
+        ],
         as_a_whole: &[],
     },
 ];

@@ -5,7 +5,7 @@ use barque_admin::join::NodeAdmitted;
 use barque_admin::messages::{Entrant, Joining, MasterAddresses, NodeAdmission};
 use barque_admin::routes::{JoinNode, ListMasters};
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::{OwnAnswer, RequestContext, User};
+use barque_apiserver::{OwnAnswer, User};
 use barque_config::generations::Feature;
 use barque_master::master_names::MasterNames;
 use barque_master::sessions;
@@ -209,7 +209,7 @@ impl ClusterPaths {
             },
         });
         let object = Object::from_value(object).map_err(|error| StatusError::internal(error.to_string()))?;
-        let context = RequestContext::internal("node-join", None);
+        let context = self.pipeline.context_of("node-join", None);
         let target = self.pipeline.target(REQUESTS, "", name)?;
         match self.pipeline.create(&context, &target, object).await {
             Ok(_) => Ok(Fate::Waits),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use barque_admin::messages::Entrant;
 use barque_admin::operations::Kind;
 use barque_api::{Object, Reason, StatusError, node_volumes};
-use barque_apiserver::{DeleteOptions, RequestContext};
+use barque_apiserver::DeleteOptions;
 use barque_raft::{Member, MemberRole, MemberStatus, MembershipError};
 use barque_revocation::records::{self, RevokedNode};
 use barque_runtime::Outline;
@@ -221,7 +221,7 @@ impl ClusterPaths {
         // Once it is revoked, its agent cannot make it Ready before the deletion.
         if self.revoke_replaced_node(old).await? {
             self.barrier().await?;
-            let context = RequestContext::internal("machine-replacement", None);
+            let context = self.pipeline.context_of("machine-replacement", None);
             let target = self.pipeline.target("nodes", "", &old.name)?;
             let options = DeleteOptions { uid: old.node_uid.clone(), ..DeleteOptions::default() };
             self.pipeline.delete(&context, &target, &options).await?;

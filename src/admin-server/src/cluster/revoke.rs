@@ -5,7 +5,7 @@
 use barque_admin::revocation::{Outcome, Readmit, Revocation, Revocations, Revoke};
 use barque_admin::routes::{AddRevocation, ListRevocations, ReadmitNode};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{Door, Patch, PatchKind, RequestContext, User};
+use barque_apiserver::{Door, Patch, PatchKind, User};
 use barque_network::records::ENCRYPTION;
 use barque_pki::inspect;
 use barque_raft::{MASTER_PREFIX, MemberRole, MembershipError, feature_level, is_removed};
@@ -194,7 +194,7 @@ impl ClusterPaths {
         let body = json!({"status": {"conditions": [{"type": ENCRYPTION, "$patch": "delete"}]}});
         let patch = Patch { kind: PatchKind::Strategic, body };
         let (context, target) =
-            (RequestContext::internal("node-readmission", None), self.pipeline.target("nodes", "", node)?);
+            (self.pipeline.context_of("node-readmission", None), self.pipeline.target("nodes", "", node)?);
         match self.pipeline.patch(&context, &target, Door::Status, &patch).await {
             Err(error) if error.reason != Reason::NotFound => Err(error),
             _ => Ok(()),

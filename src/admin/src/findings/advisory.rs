@@ -12,6 +12,8 @@ const HINTS: [&str; 7] = [
     "PortNotServed",
     "VolumeCopy",
 ];
+/// Warnings that fail the check in no generation.
+const ADVISORY_WARNINGS: [&str; 3] = ["MasterCpuShort", "PolicyMatchesControllers", "VolumeCopyUndecided"];
 /// These mean no outage unless they are critical, as when a workload has no replica left.
 const EARLY_WARNINGS: [&str; 8] = [
     "NoCapacity",
@@ -38,7 +40,7 @@ impl Health {
                 // A machine may be shared on purpose.
                 Severity::Info | Severity::Warning if ["PortInUse", "PortShadowed"].contains(&code) => true,
                 Severity::Info => HINTS.contains(&code),
-                Severity::Warning if ["MasterCpuShort", "VolumeCopyUndecided"].contains(&code) => true,
+                Severity::Warning if ADVISORY_WARNINGS.contains(&code) => true,
                 Severity::Warning if LATER_WARNINGS.contains(&code) => generation < LATER_GENERATION,
                 Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
                 Severity::Critical => false,

@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 
 use super::ask::{Extension, Line, Refusal};
 use super::remotes;
-use crate::auth::User;
 use crate::outbound::ClientIdentity;
 use crate::pipeline::{Consistency, Pipeline};
 
@@ -34,7 +33,7 @@ pub async fn clear(
     namespace: &str,
     uid: &str,
 ) -> OutsideContent {
-    let user = User::master("system:serviceaccount:kube-system:namespace-controller");
+    let user = pipeline.controller_user("namespace-controller");
     let mut remotes = remotes(&pipeline.store().view().snapshot());
     // Of several versions the preferred one is asked.
     remotes.sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| a.name.cmp(&b.name)));

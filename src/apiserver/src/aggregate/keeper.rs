@@ -119,7 +119,7 @@ impl Keeper {
     async fn publish(&self, term: Option<Term>, snapshot: &Snapshot) -> Result<(), StatusError> {
         let data = self.authentication.data();
         let found = snapshot.find("configmaps", "kube-system", AUTHENTICATION);
-        let context = context(term);
+        let context = context(&self.pipeline, term);
         let result = match found {
             Some(record) if record.object().get(&["data"]) == Some(&data) => return Ok(()),
             Some(_) => {
@@ -149,7 +149,10 @@ impl Keeper {
                 continue;
             }
             let object = Object::from_value(service.clone()).unwrap_or_default();
-            let created = self.pipeline.create(&context(term), &self.pipeline.target(STORAGE, "", "")?, object).await;
+            let created = self
+                .pipeline
+                .create(&context(&self.pipeline, term), &self.pipeline.target(STORAGE, "", "")?, object)
+                .await;
             settled(created.map(|_| ()))?;
         }
         for record in snapshot.list(STORAGE, None) {
@@ -160,7 +163,7 @@ impl Keeper {
                 // An add-on may be pointing it at its Service just now.
                 let resource_version = Some(object.text(&["metadata", "resourceVersion"]).to_owned());
                 let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
-                settled(self.pipeline.delete(&context(term), &target, &options).await.map(|_| ()))?;
+                settled(self.pipeline.delete(&context(&self.pipeline, term), &target, &options).await.map(|_| ()))?;
             }
         }
         Ok(())
@@ -180,7 +183,7 @@ impl Keeper {
         let metadata = json!({"uid": object.uid(), "resourceVersion": object.resource_version()});
         let change =
             Patch { kind: PatchType::Merge, body: json!({"metadata": metadata, "status": {"conditions": conditions}}) };
-        let written = self.pipeline.patch(&context(term), &target, Door::Status, &change).await.map(|_| ());
+        let written = self.pipeline.patch(&context(&self.pipeline, term), &target, Door::Status, &change).await.map(|_| ());
         if written.is_ok() && !availability.ok && object.has_condition("Available", "True") {
             count_outage(object.name(), availability.reason);
         }
@@ -188,8 +191,8 @@ impl Keeper {
     }
 }
 
-fn context(term: Option<Term>) -> RequestContext {
-    RequestContext { field_manager: Arc::from("kube-apiserver"), ..RequestContext::internal("kube-aggregator", term) }
+fn context(pipeline: &Pipeline, term: Option<Term>) -> RequestContext {
+    RequestContext { field_manager: Arc::from("kube-apiserver"), ..pipeline.context_of("kube-aggregator", term) }
 }
 
 /// Somebody else was faster: the next pass sees what they did.

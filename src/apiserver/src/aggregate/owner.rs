@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use super::ask::{Extension, Line};
 use super::find;
-use crate::auth::User;
 use crate::outbound::ClientIdentity;
 use crate::pipeline::Pipeline;
 
@@ -28,7 +27,7 @@ pub async fn find_owner(
     let (group, version) = split_api_version(&owner.api_version);
     let remote = find(&pipeline.store().view().snapshot(), group, version);
     let Some(remote) = remote.filter(|remote| remote.available) else { return OutsideOwner::Unknown };
-    let user = User::master("system:serviceaccount:kube-system:generic-garbage-collector");
+    let user = pipeline.controller_user("generic-garbage-collector");
     look(&Line { outbound: pipeline.outbound(), remote: &remote, identity, user: &user }, namespace, owner).await
 }
 

@@ -75,7 +75,8 @@ mod tests {
             (5, "releases.strict", Value::Null, (4, true)),
             (5, "teams.wildcardsOwnNames", json!(true), (5, true)),
             (6, "releases.strict", json!(false), (6, true)),
-            (6, "ports.allAddresses", json!(false), (7, true)),
+            (6, "ports.allAddresses", json!(false), (6, true)),
+            (7, "identities.kubernetes", json!(false), (7, true)),
         ] {
             let mut settings = ClusterSettings::seed(created);
             settings.set(option, value);

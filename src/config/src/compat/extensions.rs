@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::ceph::CephConfig;
+use crate::identities::IdentitiesConfig;
 use crate::images::ImagesConfig;
 use crate::master::MasterConfig;
 use crate::nodes::NodesConfig;
@@ -49,6 +50,8 @@ pub struct Extensions {
     pub traefik: TraefikConfig,
     /// Where nodes serve published ports.
     pub ports: PortsConfig,
+    /// Who the built-in components are to admission and audit.
+    pub identities: IdentitiesConfig,
 }
 
 impl Extensions {
@@ -72,6 +75,7 @@ impl Extensions {
             teams: TeamsConfig { wildcards_own_names: Some(true) },
             traefik: TraefikConfig { strict: Some(true) },
             ports: PortsConfig { all_addresses: Some(true) },
+            identities: IdentitiesConfig { kubernetes: Some(true) },
             ..Self::default()
         }
     }
@@ -127,6 +131,7 @@ impl Extensions {
             teams: config.teams,
             traefik: config.traefik,
             ports: config.ports,
+            identities: config.identities,
         }
     }
 
@@ -145,6 +150,7 @@ impl Extensions {
             teams: self.teams,
             traefik: self.traefik,
             ports: self.ports,
+            identities: self.identities,
         }
     }
 }

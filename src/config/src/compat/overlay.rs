@@ -104,6 +104,7 @@ impl Overlay {
             teams: whole.teams,
             traefik: whole.traefik,
             ports: whole.ports,
+            identities: whole.identities,
         };
         Ok((narrow(whole), extensions))
     }

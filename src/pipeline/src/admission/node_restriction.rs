@@ -51,7 +51,9 @@ impl Admission for NodeRestriction {
     }
 
     fn handles(&self, request: &AdmissionRequest<'_>) -> bool {
-        request.context.user.is_in(NODES) && request.operation != Operation::Connect
+        // A session has checked what it writes for its node, except for the audience of a token.
+        let is_checked = request.context.trusted && request.subresource != "token";
+        !is_checked && request.context.user.is_in(NODES) && request.operation != Operation::Connect
     }
 
     /// Requests are judged as they were made, before it is asked whether they

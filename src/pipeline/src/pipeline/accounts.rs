@@ -30,7 +30,7 @@ impl Pipeline {
         }
         let mut namespace = Object::default();
         namespace.set(&["metadata", "name"], json!(name));
-        let server = RequestContext::internal("apiserver", context.actor_term);
+        let server = self.context_of("apiserver", context.actor_term);
         let made = Box::pin(self.create(&server, &self.target(NAMESPACES, "", "")?, namespace)).await;
         match made {
             Err(error) if error.reason != Reason::AlreadyExists => Err(target.forbidden(&error.message)),

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 
 use super::template::Item;
-use super::{DeleteOptions, Door, Patch, PatchType, Pipeline, Propagation, RequestContext, Target, Written};
+use super::{DeleteOptions, Door, Patch, PatchType, Pipeline, Propagation, RequestContext, Target, Written, actors};
 
 /// Writes of one `write_all` that are under way at once; the store commits
 /// them together.
@@ -37,10 +37,24 @@ impl PipelineClient {
     }
 
     async fn execute(&self, term: Term, source: EventSource, write: Write) -> Result<Arc<Record>, StatusError> {
-        let context = RequestContext::internal(source.0, Some(term));
+        let context = self.pipeline.context_of_write(source.0, term, &write);
+        let trail = self.pipeline.begin_trail(&context, &write).await;
+        let result = self.carry_out(context, source, write).await;
+        if let Some(trail) = trail {
+            self.pipeline.finish_trail(trail, result.as_ref().map(Some)).await;
+        }
+        Ok(result?.record)
+    }
+
+    async fn carry_out(
+        &self,
+        context: RequestContext,
+        source: EventSource,
+        write: Write,
+    ) -> Result<Written, StatusError> {
         let pipeline = &self.pipeline;
         if write.resource == NODE_PORTS {
-            return Ok(pipeline.write_port(&context, &write.name, write.kind).await?.record);
+            return pipeline.write_port(&context, &write.name, write.kind).await;
         }
         pipeline.await_holds(write.resource, &write.namespace, &write.name).await;
         let target = pipeline.target(write.resource, &write.namespace, &write.name)?;
@@ -48,6 +62,7 @@ impl PipelineClient {
             let (context, target) = (&context, &target);
             async move { pipeline.patch(context, target, door, &Patch { kind, body }).await }
         };
+        let is_scaling = pipeline.has_kubernetes_identities() && actors::is_scaling(source.0, &write);
         let written: Written = match write.kind {
             WriteKind::Create(object) => pipeline.create(&context, &target, object).await?,
             WriteKind::Update(object) => pipeline.update(&context, &target, Door::Main, object).await?,
@@ -55,7 +70,9 @@ impl PipelineClient {
             WriteKind::ReplaceStatus { version, status } => {
                 pipeline.replace_status(&context, &target, version, &status).await?
             }
-            WriteKind::Patch(body) => patch(Door::Main, PatchType::Merge, body).await?,
+            WriteKind::Patch(body) => {
+                patch(if is_scaling { Door::Scale } else { Door::Main }, PatchType::Merge, body).await?
+            }
             WriteKind::PatchStatus(body) if source.0 == "flowschema" => {
                 Box::pin(apply_dangling(pipeline, &context, &target, body)).await?
             }
@@ -73,7 +90,7 @@ impl PipelineClient {
             }
             WriteKind::Finalize(namespace) => pipeline.finalize(&context, &target, namespace).await?,
         };
-        Ok(written.record)
+        Ok(written)
     }
 }
 
@@ -134,7 +151,12 @@ impl Client for PipelineClient {
         source: EventSource,
         writes: Vec<Write>,
     ) -> Vec<Result<Arc<Record>, StatusError>> {
-        let items = self.pipeline.share_templates(&RequestContext::internal(source.0, Some(term)), writes);
+        // Each audit event needs its whole Pod.
+        let items = if self.pipeline.writers_log().is_some() {
+            writes.into_iter().map(Item::Single).collect()
+        } else {
+            self.pipeline.share_templates(&self.pipeline.context_of(source.0, Some(term)), writes)
+        };
         futures::stream::iter(items.into_iter().map(|item| self.execute_item(term, source, item)))
             .buffered(MAX_CONCURRENT_WRITES)
             .collect()
@@ -142,9 +164,9 @@ impl Client for PipelineClient {
     }
 
     async fn write_together(&self, term: Term, source: EventSource, binds: Vec<Write>) -> Result<(), StatusError> {
-        let context = RequestContext::internal(source.0, Some(term));
+        let context = self.pipeline.context_of(source.0, Some(term));
         let mut bindings = Vec::with_capacity(binds.len());
-        for write in binds {
+        for write in &binds {
             let WriteKind::Bind { uid, node } = &write.kind else {
                 let message = "only binds can be written together";
                 return Err(StatusError::new(Reason::MethodNotAllowed, message));
@@ -153,6 +175,15 @@ impl Client for PipelineClient {
             let binding = binding(&target, uid, node);
             bindings.push((target, binding));
         }
-        self.pipeline.bind_together(&context, bindings).await
+        let mut trails = Vec::new();
+        for write in &binds {
+            let trail = self.pipeline.begin_trail(&context, write).await;
+            trails.extend(trail);
+        }
+        let result = self.pipeline.bind_together(&context, bindings).await;
+        for trail in trails {
+            self.pipeline.finish_trail(trail, result.as_ref().map(|()| None)).await;
+        }
+        result
     }
 }

@@ -7,10 +7,12 @@
 //! after the same plan fails on a confirmed one.
 
 mod accounts;
+mod actors;
 mod admission;
 pub mod atomic;
 mod bootstrap;
 mod client;
+mod client_audit;
 mod create;
 mod cron_jobs;
 mod custom;
@@ -115,6 +117,7 @@ pub struct Pipeline {
     quorum: Arc<QuorumMonitor>,
     forecaster: OnceLock<Arc<dyn Forecaster>>,
     strict_releases: OnceLock<bool>,
+    kubernetes_identities: OnceLock<bool>,
     rollback_check: OnceLock<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
     departure_check: OnceLock<fn(&Snapshot, &str, Timestamp) -> Departure>,
     measurements: OnceLock<Arc<dyn Measurements>>,
@@ -166,6 +169,7 @@ impl Pipeline {
             quorum: Arc::default(),
             forecaster: OnceLock::new(),
             strict_releases: OnceLock::new(),
+            kubernetes_identities: OnceLock::new(),
             rollback_check: OnceLock::new(),
             departure_check: OnceLock::new(),
             measurements: OnceLock::new(),

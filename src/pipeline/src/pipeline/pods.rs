@@ -289,7 +289,7 @@ impl Pipeline {
                 }),
             );
         }
-        let (row, server) = (self.target(BUDGETS, "", "")?.resource, RequestContext::internal("kube-apiserver", None));
+        let (row, server) = (self.target(BUDGETS, "", "")?.resource, self.context_of("kube-apiserver", None));
         model::own_fields(&server, &row, Some(object), &mut spent, Door::Status, self.world.now());
         Ok(Some((budget, spent)))
     }

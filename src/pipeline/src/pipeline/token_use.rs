@@ -4,7 +4,7 @@ use barque_api::StatusError;
 use futures::future::BoxFuture;
 use serde_json::json;
 
-use super::{Door, Patch, PatchType, Pipeline, RequestContext};
+use super::{Door, Patch, PatchType, Pipeline};
 use crate::auth::token::service_account::{LAST_USED, LastUseWriter};
 
 impl LastUseWriter for Pipeline {
@@ -16,7 +16,7 @@ impl LastUseWriter for Pipeline {
     ) -> BoxFuture<'a, Result<(), StatusError>> {
         Box::pin(async move {
             let target = self.target("secrets", namespace, secret)?;
-            let context = RequestContext::internal("apiserver", None);
+            let context = self.context_of("apiserver", None);
             let change = Patch { kind: PatchType::Merge, body: json!({"metadata": {"labels": {LAST_USED: day}}}) };
             self.patch(&context, &target, Door::Main, &change).await.map(drop)
         })

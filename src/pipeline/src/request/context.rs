@@ -114,19 +114,22 @@ impl RequestContext {
     }
 
     /// The context of a part of the server itself; `term` is the one a leader
-    /// duty decided under.
+    /// duty decided under. Its user is that of clusters without `identities.kubernetes`,
+    /// so a master calls `Pipeline::context_of`.
     #[must_use]
     pub fn internal(component: &str, term: Option<Term>) -> Self {
+        let groups = vec!["system:masters".to_owned(), "system:authenticated".to_owned()];
+        Self::internal_as(User { name: format!("system:{component}"), groups, ..User::default() }, component, term)
+    }
+
+    /// The same with another user.
+    pub(crate) fn internal_as(user: User, component: &str, term: Option<Term>) -> Self {
         Self {
             trusted: true,
             actor_term: term,
             field_manager: Arc::from(component),
             field_validation: FieldValidation::Strict,
-            ..Self::for_user(Arc::new(User {
-                name: format!("system:{component}"),
-                groups: vec!["system:masters".to_owned(), "system:authenticated".to_owned()],
-                ..User::default()
-            }))
+            ..Self::for_user(Arc::new(user))
         }
     }
 }

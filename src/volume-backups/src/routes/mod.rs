@@ -15,7 +15,7 @@ use barque_api::volume_restore::{Cause, Phase, Restore};
 use barque_api::{Object, Reason, StatusError, node_volumes, volume_move};
 use barque_apiserver::http::is_cluster_admin;
 use barque_apiserver::pipeline::{Door, attributes, judge};
-use barque_apiserver::{Consistency, OwnAnswer, RequestContext, User};
+use barque_apiserver::{Consistency, OwnAnswer, User};
 use barque_master::records;
 use barque_process::errors::chain;
 use barque_proto::v1::DumpBackupRequest;
@@ -166,7 +166,7 @@ impl VolumeBackups {
 
     async fn update(&self, volume: Object) -> Result<(), StatusError> {
         let (context, target) =
-            (RequestContext::internal("volume-backups", None), self.pipeline.target(VOLUMES, "", volume.name())?);
+            (self.pipeline.context_of("volume-backups", None), self.pipeline.target(VOLUMES, "", volume.name())?);
         self.pipeline.update(&context, &target, Door::Main, volume).await.map(drop)
     }
 

@@ -6,6 +6,7 @@ mod api;
 mod certificates;
 mod clear_text;
 mod conditions;
+mod exemptions;
 mod failover;
 mod handshakes;
 mod lines;
@@ -185,6 +186,9 @@ impl ClusterPaths {
             }
             health.findings.extend(barque_ceph_volumes::health::node_findings(&snapshot, ceph.is_some()));
             health.findings.extend(clear_text::finding(&snapshot, &self.config));
+            if !self.pipeline.has_kubernetes_identities() {
+                health.findings.extend(exemptions::findings(&snapshot));
+            }
             health.findings.extend(mounts::findings(&snapshot));
             health.findings.extend(failover::blocked(&snapshot));
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));

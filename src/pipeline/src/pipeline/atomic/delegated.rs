@@ -98,11 +98,11 @@ impl Pipeline {
         proof.check(&*identity, &self.store.view().snapshot(), now).map_err(|why| refused(&why))
     }
 
-    fn audit_log(&self) -> Option<&Audit> {
+    pub(in crate::pipeline) fn audit_log(&self) -> Option<&Audit> {
         self.front.get()?.1.as_ref()
     }
 
-    pub(super) fn leaders_request(&self, request: &RequestContext, path: String) -> audit::Request {
+    pub(in crate::pipeline) fn leaders_request(&self, request: &RequestContext, path: String) -> audit::Request {
         audit::Request {
             id: self.world.new_uid(),
             user: Arc::clone(&request.user),

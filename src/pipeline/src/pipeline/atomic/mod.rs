@@ -160,11 +160,11 @@ fn addresses(items: &[Item]) -> impl Iterator<Item = &Address> {
 
 /// The ServiceAccounts `default` that the request's Pods may need before a
 /// controller can create them.
-fn default_accounts(request: &RequestContext, items: &[Item]) -> Vec<Item> {
+fn default_accounts(pipeline: &Pipeline, request: &RequestContext, items: &[Item]) -> Vec<Item> {
     let written = items.iter().filter(|item| !item.deletes()).filter_map(|item| item.address.as_ref().ok());
     let pods = written.map(|address| &address.key).filter(|key| &*key.resource == "pods");
     let keys: BTreeSet<Key> = pods.map(|pod| Key::new(ACCOUNTS, &*pod.object.namespace, DEFAULT_ACCOUNT)).collect();
-    let context = RequestContext { dry_run: request.dry_run, ..RequestContext::internal("apiserver", None) };
+    let context = RequestContext { dry_run: request.dry_run, ..pipeline.context_of("apiserver", None) };
     let document = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": DEFAULT_ACCOUNT}});
     keys.into_iter()
         .filter(|key| addresses(items).all(|address| address.key != *key))
@@ -190,7 +190,7 @@ impl Pipeline {
             self.require_watcher().await?;
         }
         let mut deadline = Instant::now() + self.timeout(request);
-        let mut accounts = default_accounts(request, items);
+        let mut accounts = default_accounts(self, request, items);
         let mut hold = Hold::default();
         let mut turn = None;
         loop {

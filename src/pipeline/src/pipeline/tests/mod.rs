@@ -1,5 +1,6 @@
 //! Behaviour of the write pipeline, over a store in memory.
 
+mod actors;
 mod admission;
 mod freshness;
 mod history;
