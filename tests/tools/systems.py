@@ -191,6 +191,7 @@ class Kubernetes(System):
         certificates = {
             "ca": ("/CN=authority", "-addext", "keyUsage=critical,keyCertSign"),
             "admin": ("/O=system:masters/CN=admin", *signed, "-addext", "extendedKeyUsage=clientAuth"),
+            **{name: (f"/CN=system:{name}", *signed, "-addext", "extendedKeyUsage=clientAuth") for name in ("kube-scheduler", "kube-controller-manager")},
             "server": ("/CN=kube-apiserver", *signed, "-addext", "extendedKeyUsage=serverAuth", "-addext", "subjectAltName=IP:127.0.0.1"),
         }
         new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"]
@@ -217,6 +218,12 @@ class Kubernetes(System):
             **self.options,
         }
         return self.launch(f"kube-apiserver-{number}", upstream("kube-apiserver"), *(f"--{name}={value}" for name, value in options.items()))
+
+    def kubeconfig_of(self, program: str) -> pathlib.Path:
+        """With the certificate of kube-scheduler or kube-controller-manager."""
+        path = self.directory / f"{program}.kubeconfig"
+        path.write_text(self.kubeconfig().read_text().replace(f"{self.pki}/admin.", f"{self.pki}/{program}."))
+        return path
 
     def start_controllers(self, controllers: str) -> None:
         """Starts one kube-scheduler and one kube-controller-manager as administrators, without client rate limits."""
