@@ -4,6 +4,7 @@
 //! its ports at the nodes' own addresses. All state is in the Services' statuses,
 //! which nodes act on: see [`barque_network::balancer`].
 
+mod annotations;
 mod controller;
 mod finalizer;
 mod forecast;
@@ -16,6 +17,7 @@ mod status;
 mod tests;
 mod virtual_ips;
 
+pub use annotations::ignored_annotations;
 pub use controller::{LoadBalancers, Masters};
 pub use finalizer::CleanupFinalizer;
 pub use model::Candidate;

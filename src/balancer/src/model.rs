@@ -15,8 +15,8 @@ use barque_network::vip::Subnets;
 use barque_settings::PoolConfig;
 
 /// Annotations of a Service: the pool, and the addresses that it requests.
-const POOL: &str = "barque.io/load-balancer-pool";
-const ADDRESSES: &str = "barque.io/load-balancer-ips";
+pub const POOL: &str = "barque.io/load-balancer-pool";
+pub const ADDRESSES: &str = "barque.io/load-balancer-ips";
 /// Label of nodes that take no load balancer traffic.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Label that names an object's Compose project.

@@ -73,7 +73,7 @@ pub use barque_settings::{
 };
 pub use certificates::{CertificateAuthority, Signed};
 pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty, ingress_duty_with};
-pub use ingress::{IngressController, IngressDuty, IngressFeatures, answers_challenges};
+pub use ingress::{IngressController, IngressDuty, IngressFeatures, answers_challenges, undone_edit};
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::{
     Brake, FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, NodeLoss, Unreplaced,

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
 use barque_apiserver::{ApiService, NodeProxy, Pipeline};
+use barque_apiserver::pipeline::WriteChecks;
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
 use barque_config::generations::Feature;
@@ -114,6 +115,18 @@ pub fn load_balancers(
             .collect::<Vec<_>>()
     });
     LoadBalancers { config: Arc::new(config.clone()), liveness, masters }
+}
+
+/// The checks of the controllers that run. What one would ignore or undo is no concern without it.
+pub fn write_checks(config: &ServerConfig) -> Result<WriteChecks, ConfigError> {
+    let (off, mut checks) = (switched_off(&config.duties)?, WriteChecks::default());
+    if config.serves_load_balancers() && !off.contains("service-lb-controller") {
+        checks.service = Some(barque_balancer::ignored_annotations);
+    }
+    if config.ingress.is_enabled(config.defaults) && !off.contains("ingress") {
+        checks.edit = Some(barque_controllers::undone_edit);
+    }
+    Ok(checks)
 }
 
 /// What no namespace may take: all that load balancers leave alone, and the cluster's names.

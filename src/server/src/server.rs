@@ -271,6 +271,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     if !switched_off(&config.duties)?.contains("service-lb-controller") {
         pipeline.forecast_with(balancers.forecaster());
     }
+    pipeline.check_writes_with(duties::write_checks(&config)?);
     all.push(Arc::new(balancers));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;

@@ -19,6 +19,7 @@ use barque_master::vip;
 use barque_network::vip::{check_unused, gateways};
 use barque_process::errors::chain;
 use barque_raft::{MASTERS_GROUP, Member, MemberRole};
+use barque_runtime::ingress::flag_problems;
 use barque_store::Store;
 use serde_json::{Value, json};
 use tracing::info;
@@ -87,7 +88,12 @@ impl ClusterPaths {
         let mut new = versions::next(&snapshot, &self.world, &user.name, &note, settings)?;
         new.unconfirmed = may_lock_out(user, &new.changed);
         self.operations.admit(&snapshot, Kind::Settings)?;
-        let accepted = self.validate_everywhere(&new, request.skip_checks).await?;
+        let mut accepted = self.validate_everywhere(&new, request.skip_checks).await?;
+        if new.changed.iter().any(|option| option.starts_with("ingress")) {
+            let flags = new.settings.get("ingress.extraArgs").and_then(Value::as_array).into_iter().flatten();
+            let problems = flag_problems(&snapshot, flags.filter_map(Value::as_str));
+            accepted.warnings.extend(problems.iter().map(|problem| format!("ingress.extraArgs: {problem}")));
+        }
         if !dry_run {
             let (mut preconditions, ops) = versions::append(&snapshot, &new);
             preconditions.extend(self.operations.admit(&self.store.view().snapshot(), Kind::Settings)?);

@@ -30,6 +30,8 @@ const STRICT_GENERATION: u8 = 5;
 /// Warnings that are problems only from [`LATER_GENERATION`] on.
 const LATER_WARNINGS: [&str; 3] = ["CronJobFailing", "IngressUnprotected", "NodeLimitsNotEnforced"];
 const LATER_GENERATION: u8 = 6;
+/// About input that is accepted with a warning. The cluster may work well without it.
+const IGNORED_INPUT: [&str; 2] = ["AddonMisconfigured", "FieldIgnored"];
 
 impl Health {
     /// Marks the findings that are advisory in a cluster of this generation, and puts them last.
@@ -41,13 +43,16 @@ impl Health {
                 Severity::Info | Severity::Warning if ["PortInUse", "PortShadowed"].contains(&code) => true,
                 Severity::Info => HINTS.contains(&code),
                 Severity::Warning if ADVISORY_WARNINGS.contains(&code) => true,
+                Severity::Warning if IGNORED_INPUT.contains(&code) => true,
                 Severity::Warning if LATER_WARNINGS.contains(&code) => generation < LATER_GENERATION,
                 Severity::Warning => generation < STRICT_GENERATION && EARLY_WARNINGS.contains(&code),
                 Severity::Critical => false,
             };
         }
         for finding in &mut self.applications {
-            finding.advisory = generation < LATER_GENERATION && LATER_WARNINGS.contains(&finding.code.as_str());
+            let code = finding.code.as_str();
+            finding.advisory =
+                IGNORED_INPUT.contains(&code) || (generation < LATER_GENERATION && LATER_WARNINGS.contains(&code));
         }
         self.findings.sort_by_key(|finding| finding.advisory);
     }

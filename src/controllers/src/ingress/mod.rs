@@ -5,6 +5,7 @@
 mod ca;
 mod challenges;
 mod compat;
+mod edits;
 mod guards;
 mod manifests;
 mod placement;
@@ -26,6 +27,7 @@ use serde_json::{Value, json};
 
 pub use self::challenges::answers_challenges;
 pub use self::compat::IngressController;
+pub use self::edits::undone_edit;
 use self::guards::Guards;
 use self::manifests::{
     Additions, BINDINGS, BUDGETS, CONFIG_MAPS, DEPLOYMENTS, GATEWAY_CLASSES, INGRESS_CLASSES, MANAGED_BY, Manifest,

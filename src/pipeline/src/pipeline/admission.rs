@@ -81,6 +81,7 @@ impl Pipeline {
         {
             request.notes.warn(warning);
         }
+        self.warn_of_ignored(request, object);
         self.warn_of_departure(request, object);
         Ok(admitted)
     }

@@ -26,6 +26,7 @@ mod families;
 mod forecast;
 mod gate;
 pub mod history;
+mod ignored;
 mod impersonation;
 mod measured;
 mod memo;
@@ -70,6 +71,7 @@ pub use departure::Departure;
 pub use escalation::check as check_escalation;
 pub use execute::{Written, is_stale_term, store_error};
 pub use failing_webhooks::FailingWebhook;
+pub use ignored::WriteChecks;
 pub use measured::Measurements;
 pub use model::{Decoded, encode_yaml, too_large};
 pub use quorum::QuorumMonitor;
@@ -120,6 +122,7 @@ pub struct Pipeline {
     kubernetes_identities: OnceLock<bool>,
     rollback_check: OnceLock<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
     departure_check: OnceLock<fn(&Snapshot, &str, Timestamp) -> Departure>,
+    write_checks: OnceLock<WriteChecks>,
     measurements: OnceLock<Arc<dyn Measurements>>,
     reservations: Arc<Reservations>,
     /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
@@ -172,6 +175,7 @@ impl Pipeline {
             kubernetes_identities: OnceLock::new(),
             rollback_check: OnceLock::new(),
             departure_check: OnceLock::new(),
+            write_checks: OnceLock::new(),
             measurements: OnceLock::new(),
             reservations,
             front: OnceLock::new(),

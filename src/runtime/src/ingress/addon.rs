@@ -119,7 +119,7 @@ impl<'a> Addon<'a> {
         self.is_strict() && (route::is_ingress(route) || (self.provider.check_definitions().is_ok() && stands_alone()))
     }
 
-    fn is_ours(&self, route: &Object) -> bool {
+    pub(super) fn is_ours(&self, route: &Object) -> bool {
         let named = self.snapshot.find(CLASSES, "", route.at("spec").text("ingressClassName"));
         let is_alias = named.is_some_and(|it| it.text(&["spec", "controller"]) == "traefik.io/ingress-controller");
         class(route) == NAME || (is_alias && route::is_ingress(route))

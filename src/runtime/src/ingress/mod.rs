@@ -7,12 +7,15 @@
 //! While a [`Gap`] is known, it ranks just above, because Traefik may be serving the route without the restriction.
 
 mod addon;
+mod flags;
 mod gap;
 mod guard;
 mod provider;
 mod route;
 mod rule;
+mod unserved;
 
 pub use self::addon::{Addon, ROUTES, STRICT_MARKER};
+pub use self::flags::flag_problems;
 pub use self::gap::Gap;
 pub use self::guard::GUARD_SOURCE;

@@ -8,6 +8,7 @@ mod cause;
 mod config;
 mod cron_jobs;
 mod diagnosis;
+mod ignored;
 mod pending;
 mod ports;
 mod routes;
@@ -98,7 +99,8 @@ pub fn add(health: &mut Health, snapshot: &Snapshot, now: Timestamp, expected: A
         health.findings[index].impact = abridged(all.iter().map(|(workload, _)| workload.describe()));
     }
     health.findings.extend(addon);
-    for (namespace, finding) in routes::check(snapshot) {
+    health.findings.extend(ignored::flags(snapshot));
+    for (namespace, finding) in routes::check(snapshot).into_iter().chain(ignored::fields(snapshot, expected)) {
         if health.findings.len() < limit && barque_teams::review::team(snapshot, namespace).is_none() {
             health.findings.push(finding);
         } else {

@@ -397,3 +397,21 @@ fn a_cron_job_is_reported_from_its_second_failure_until_a_success() {
         }
     }
 }
+
+#[test]
+fn ignored_flags_and_fields_are_advisory_findings() {
+    let mut cluster = Cluster(Cluster::new().0, Addons { ingress: false, load_balancers: true });
+    let pod = json!({"containers": [{"name": "c", "args": ["--providers.file.directory=/tmp"]}]});
+    let addon = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "barque"}},
+        "spec": {"replicas": 0, "template": {"spec": pod}}});
+    cluster.put("deployments.apps", "kube-system/traefik", addon);
+    let metadata = json!({"annotations": {"metallb.io/address-pool": "lan"}});
+    cluster.put("services", "shop/web", json!({"metadata": metadata, "spec": {"type": "LoadBalancer"}}));
+    cluster.check(0, "AddonMisconfigured FieldIgnored|");
+    cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "true"}}}));
+    let mut health = cluster.check(0, "AddonMisconfigured|FieldIgnored");
+    health.mark_advisory(7);
+    assert!(health.findings[0].advisory && health.applications[0].advisory);
+    cluster.1.load_balancers = false;
+    cluster.check(0, "AddonMisconfigured|");
+}
