@@ -65,3 +65,5 @@ pub use status::{FieldError, Reason, StatusError};
 
 /// The label of a team's Namespace.
 pub const TEAM_LABEL: &str = "barque.dev/team";
+/// The label of objects that only support a command or a route, by which other programs can leave them out.
+pub const INTERNAL_LABEL: &str = "barque.dev/internal";

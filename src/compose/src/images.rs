@@ -330,6 +330,7 @@ fn inspecting_pod(service: &Value, node: Option<&str>) -> Value {
         spec["affinity"] = service["affinity"].clone();
     }
     let marks = json!({compose::INSPECT: "true"});
-    let metadata = json!({"generateName": "inspect-image-", "labels": marks, "annotations": marks});
+    let labels = json!({compose::INSPECT: "true", barque_api::INTERNAL_LABEL: "true"});
+    let metadata = json!({"generateName": "inspect-image-", "labels": labels, "annotations": marks});
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 }

@@ -17,7 +17,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     backup-container backup-every backup-file backup-keep backup-keep-days backup-volume compose-checksum confined \
     completed-jobs dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
-    one-off restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
+    one-off internal restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
     configuration restart-on-change hook-run former-hook shared-paths inputs pinned-images writers shares-data \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces \
     failed-move import move-cause move-undone serving-since sources unknown-keys init host-gateway copied dump-trial";

@@ -368,8 +368,10 @@ impl<'a> Runner<'a> {
         let Some(live) = self.client.live(&task[0]).await? else { return Ok(()) };
         let owner = json!({"apiVersion": live["apiVersion"], "kind": live["kind"],
                            "name": live["metadata"]["name"], "uid": live["metadata"]["uid"]});
+        // In the copy's manifest the label would make earlier copies differ, and their tasks run again.
+        let labels = json!({barque_api::INTERNAL_LABEL: "true"});
         for copy in &copies {
-            self.amend(copy, json!({"metadata": {"ownerReferences": [owner]}})).await?;
+            self.amend(copy, json!({"metadata": {"labels": labels, "ownerReferences": [owner]}})).await?;
         }
         Ok(())
     }
