@@ -152,6 +152,8 @@ async fn a_login_is_enforced(hosts: &Hosts, kubectl: &Kubectl) {
     let patched = kubectl.run(r#"patch ingress admin --type merge -p {"spec":{"ingressClassName":"typo"}}"#).await;
     assert!(patched.stderr.contains("requests are refused"), "{patched:?}");
     serves(hosts, "h1", "http://shop.test/apiary/", "no available server").await;
+    let own = kubectl.ok("get ingresses,services -A -l app.kubernetes.io/name=traefik-guard -o name").await;
+    assert_eq!(own.trim(), "");
     kubectl.ok("delete ingress admin").await;
 
     // By default it ranks below the public `/api`, whose rule is longer.

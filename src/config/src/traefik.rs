@@ -10,11 +10,19 @@ pub struct TraefikConfig {
     /// Whether it serves those resources, and refuses requests on a route whose restrictions it cannot enforce.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
+    /// Whether the routes that refuse those requests are a file of Traefik's, instead of Ingresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guard_file: Option<bool>,
 }
 
 impl TraefikConfig {
     /// Whether `traefik.strict` is on.
     pub fn is_strict(&self) -> bool {
         self.strict == Some(true)
+    }
+
+    /// Whether `traefik.guardFile` is on.
+    pub fn has_guard_file(&self) -> bool {
+        self.guard_file == Some(true)
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
 use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::{ApiService, NodeProxy, Pipeline};
 use barque_apiserver::pipeline::WriteChecks;
+use barque_apiserver::{ApiService, NodeProxy, Pipeline};
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
 use barque_config::generations::Feature;
@@ -94,7 +94,8 @@ pub fn all(
     }));
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
     if let Some(addon) = config.ingress.addon(config.defaults) {
-        duties.push(Arc::new(IngressDuty::new(addon, features).strict(config.traefik.is_strict())));
+        let duty = IngressDuty::new(addon, features).strict(config.traefik.is_strict());
+        duties.push(Arc::new(duty.guard_file(config.traefik.has_guard_file())));
     }
     duties.push(Arc::new(barque_releases::Releases::new(Arc::clone(pipeline), Some(nodes))));
     duties.extend(config.images.collects_garbage().then(barque_releases::replaced_jobs_duty));

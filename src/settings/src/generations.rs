@@ -39,6 +39,7 @@ pub enum Feature {
     CollectGarbage,
     AllAddresses,
     KubernetesIdentities,
+    GuardFile,
 }
 
 /// One default.
@@ -249,7 +250,7 @@ pub const GENERATIONS: &[Generation] = &[
     },
     Generation {
         number: 7,
-        options: &["identities", "ports"],
+        options: &["identities", "ports", "traefik.guardFile"],
         rows: &[
             Row {
                 feature: Feature::AllAddresses,
@@ -260,6 +261,11 @@ pub const GENERATIONS: &[Generation] = &[
                 feature: Feature::KubernetesIdentities,
                 setting: Some(("identities.kubernetes", "true")),
                 change: "Admission and audit see controllers and nodes as in Kubernetes, not in system:masters.",
+            },
+            Row {
+                feature: Feature::GuardFile,
+                setting: Some(("traefik.guardFile", "true")),
+                change: "With traefik.strict, Traefik restarts, and the Ingresses named traefik-guard-* become a file.",
             },
         ],
         as_a_whole: &[],

@@ -183,7 +183,8 @@ impl Keeper {
         let metadata = json!({"uid": object.uid(), "resourceVersion": object.resource_version()});
         let change =
             Patch { kind: PatchType::Merge, body: json!({"metadata": metadata, "status": {"conditions": conditions}}) };
-        let written = self.pipeline.patch(&context(&self.pipeline, term), &target, Door::Status, &change).await.map(|_| ());
+        let written =
+            self.pipeline.patch(&context(&self.pipeline, term), &target, Door::Status, &change).await.map(|_| ());
         if written.is_ok() && !availability.ok && object.has_condition("Available", "True") {
             count_outage(object.name(), availability.reason);
         }

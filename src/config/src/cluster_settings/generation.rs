@@ -77,6 +77,7 @@ mod tests {
             (6, "releases.strict", json!(false), (6, true)),
             (6, "ports.allAddresses", json!(false), (6, true)),
             (7, "identities.kubernetes", json!(false), (7, true)),
+            (7, "ports.allAddresses", json!(false), (7, true)),
         ] {
             let mut settings = ClusterSettings::seed(created);
             settings.set(option, value);

@@ -12,7 +12,7 @@ const SECTIONS: [&str; 13] = [
     "failover: {rebalance: false, replaceStuckPods: true, replacePods: true, terminationDelayMs: 1}",
     "failover: {drainUnfitMasters: true}, images: {copyBetweenNodes: true}, releases: {strict: false}, nodes: {}",
     "volumes: {nfs: 'files:/srv', ceph: {monitors: a, pool: p, keyFile: /k}}, notifications: {caFile: /ca}",
-    "teams: {wildcardsOwnNames: false}, traefik: {strict: true}, ports: {allAddresses: true}, identities: {}",
+    "teams: {wildcardsOwnNames: false}, traefik: {strict: true, guardFile: true}, ports: {allAddresses: true}, identities: {}",
     "teams: {zzz: 1}",
     "zzz: 1",
     "failover: 1",
@@ -61,8 +61,8 @@ fn an_agents_file_is_read_and_written_as_released() {
 #[test]
 fn the_adapters_agree_with_the_table() {
     let mut options: Vec<&str> = generations::options_after(0).collect();
-    // The adapter names that section as a whole.
-    options.retain(|option| !option.starts_with("images."));
+    // The adapter names those sections as a whole.
+    options.retain(|option| !option.starts_with("images.") && !option.starts_with("traefik."));
     options.sort_unstable();
     assert_eq!(Extensions::names().collect::<Vec<_>>(), options);
     assert_eq!(generations::Feature::MountNamespaces.generation(), AgentExtensions::MOUNTS_NAMESPACES_SINCE);

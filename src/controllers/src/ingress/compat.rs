@@ -11,7 +11,7 @@ pub struct IngressController(pub IngressAddon, pub IngressFeatures);
 
 impl IngressController {
     fn installer(&self) -> Installer {
-        Installer { addon: self.0.clone(), features: self.1, is_strict: false }
+        Installer { addon: self.0.clone(), features: self.1, is_strict: false, guard_file: false }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use barque_api::Object;
 use barque_api::traefik::{K3S_LABEL, RESOURCES};
-use barque_runtime::ingress::STRICT_MARKER;
+use barque_runtime::ingress::{GUARD_FILE_MARKER, STRICT_MARKER};
 use barque_settings::TraefikOptions;
 use serde_json::{Map, Value, json};
 
@@ -32,6 +32,8 @@ pub const GATEWAY_CLASSES: &str = "gatewayclasses.gateway.networking.k8s.io";
 /// sticky sessions.
 const MIDDLEWARES: &str = "http:\n  middlewares:\n    retry:\n      retry:\n        attempts: 10\n";
 
+const SINGLE_FILE: &str = "--providers.file.filename=/config/middlewares.yaml";
+
 const ARGUMENTS: &[&str] = &[
     "--global.checknewversion=false",
     "--global.sendanonymoususage=false",
@@ -47,7 +49,7 @@ const ARGUMENTS: &[&str] = &[
     "--metrics.prometheus=true",
     "--serverstransport.forwardingtimeouts.dialtimeout=200ms",
     "--providers.providersthrottleduration=100ms",
-    "--providers.file.filename=/config/middlewares.yaml",
+    SINGLE_FILE,
     "--providers.kubernetesingress.allowemptyservices=true",
     "--providers.kubernetesingress.strictprefixmatching=true",
     "--providers.kubernetesingress.ingressendpoint.publishedservice=kube-system/traefik",
@@ -70,6 +72,7 @@ const GATEWAY_ARGUMENTS: &[&str] = &[
 /// What only some clusters get. Without any, the objects are those of earlier versions, so an
 /// upgrade does not change how Traefik behaves.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "a cluster can have any combination")]
 pub struct Additions {
     /// Uploads have no time limit, and requests do not wait on connections to dead nodes.
     pub tuned_connections: bool,
@@ -79,6 +82,8 @@ pub struct Additions {
     pub is_strict: bool,
     /// Whether all of Traefik's CRDs are installed.
     pub has_definitions: bool,
+    /// Traefik follows all files of its ConfigMap, and so the guards.
+    pub guard_file: bool,
 }
 
 /// The fields that the controller keeps in one object.
@@ -178,9 +183,19 @@ fn rules(gateway_api: bool, own_resources: bool) -> Vec<Value> {
     rules
 }
 
+/// Whether the user's flags leave the file provider, and the syntax of its rules, as the guards need them.
+pub fn allows_guard_file(options: &TraefikOptions) -> bool {
+    let mut flags = options.extra_args.iter().map(|flag| flag.to_ascii_lowercase());
+    !flags.any(|flag| flag.contains("-providers.file") || flag.contains("-core.defaultrulesyntax"))
+}
+
 fn arguments<'a>(options: &'a TraefikOptions, additions: &Additions) -> Vec<&'a str> {
     let name = |flag: &str| flag.split_once('=').map_or(flag, |(name, _)| name).to_ascii_lowercase();
     let mut arguments = ARGUMENTS.to_vec();
+    if additions.guard_file {
+        arguments.retain(|flag| *flag != SINGLE_FILE);
+        arguments.push("--providers.file.directory=/config");
+    }
     if additions.tuned_connections {
         arguments.extend(TIMEOUT_ARGUMENTS);
     }
@@ -236,6 +251,7 @@ fn container(options: &TraefikOptions, additions: &Additions) -> Value {
     ];
     env.extend(additions.route.iter().map(|(_, marker)| marker.clone()));
     env.extend(additions.is_strict.then(|| json!({"name": STRICT_MARKER, "value": "true"})));
+    env.extend(additions.guard_file.then(|| json!({"name": GUARD_FILE_MARKER, "value": "true"})));
     let ping = json!({"path": "/ping", "port": "traefik"});
     json!({
         "name": NAME,

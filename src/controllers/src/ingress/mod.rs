@@ -55,7 +55,7 @@ pub struct IngressDuty(Installer);
 impl IngressDuty {
     /// Without `traefik.strict`.
     pub fn new(addon: IngressAddon, features: IngressFeatures) -> Self {
-        Self(Installer { addon, features, is_strict: false })
+        Self(Installer { addon, features, is_strict: false, guard_file: false })
     }
 
     /// Sets `traefik.strict`.
@@ -63,9 +63,14 @@ impl IngressDuty {
         Self(Installer { is_strict, ..self.0 })
     }
 
+    /// Sets `traefik.guardFile`.
+    pub fn guard_file(self, guard_file: bool) -> Self {
+        Self(Installer { guard_file, ..self.0 })
+    }
+
     fn controllers(&self) -> Vec<Arc<dyn Controller>> {
         let is_enabled = self.0.is_strict && matches!(self.0.addon, IngressAddon::Installed(_));
-        vec![Arc::new(self.0.clone()), Arc::new(Guards { is_enabled })]
+        vec![Arc::new(self.0.clone()), Arc::new(Guards::new(is_enabled))]
     }
 }
 
@@ -86,6 +91,7 @@ struct Installer {
     addon: IngressAddon,
     features: IngressFeatures,
     is_strict: bool,
+    guard_file: bool,
 }
 
 impl Controller for Installer {
@@ -161,7 +167,7 @@ impl Controller for Installer {
         let snapshot = &*context.snapshot;
         match &self.addon {
             IngressAddon::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
-            IngressAddon::Installed(options) => install(snapshot, options, self.features, self.is_strict),
+            IngressAddon::Installed(options) => install(snapshot, options, self),
             IngressAddon::Removed => {
                 let mut all = manifests::all(&TraefikOptions::default(), &Additions::default(), &Placement::default());
                 all.push(manifests::gateway_class());
@@ -172,7 +178,8 @@ impl Controller for Installer {
     }
 }
 
-fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatures, is_strict: bool) -> Reconcile {
+fn install(snapshot: &Snapshot, options: &TraefikOptions, installer: &Installer) -> Reconcile {
+    let Installer { features, is_strict, guard_file, .. } = *installer;
     let is_defined = |name: &str| {
         snapshot.find(DEFINITIONS, "", name).is_some_and(|it| it.object().has_condition("Established", "True"))
     };
@@ -182,6 +189,7 @@ fn install(snapshot: &Snapshot, options: &TraefikOptions, features: IngressFeatu
         route: features.acme.then(|| (challenges::ROUTE, challenges::marker(snapshot))),
         is_strict,
         has_definitions: RESOURCES.into_iter().all(is_defined),
+        guard_file: is_strict && guard_file && manifests::allows_guard_file(options),
     };
     let mut all = manifests::all(options, &additions, &Placement::of(snapshot));
     if let Some(deployment) = all.iter_mut().find(|it| it.resource == DEPLOYMENTS) {

@@ -1,6 +1,6 @@
 use barque_api::traefik::{self, INGRESS_ROUTES, K3S_LABEL, MIDDLEWARES, TLS_OPTIONS};
 use barque_runtime::DeleteOptions;
-use barque_runtime::ingress::Addon;
+use barque_runtime::ingress::{Addon, GUARD_FILE};
 use barque_settings::TRAEFIK_IMAGE;
 
 use super::*;
@@ -274,7 +274,7 @@ fn guards_follow_a_chain_to_its_secret_and_go_with_the_option() {
     cluster.delete(MIDDLEWARES, "shop", "login", DeleteOptions::default());
     cluster.settle();
     assert_eq!(protection(&cluster), "Missing Missing 60");
-    let plan = Guards { is_enabled: false }.reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME));
+    let plan = Guards::new(false).reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME));
     assert_eq!(plan.writes.iter().map(|it| it.resource).collect::<Vec<_>>(), [INGRESSES, INGRESS_ROUTES, SERVICES]);
 }
 
@@ -380,4 +380,54 @@ fn a_rejected_guard_holds_up_only_its_own_route() {
     cluster.advance(std::time::Duration::from_secs(10));
     cluster.settle();
     assert_eq!(protection(&cluster), "Missing 60");
+}
+
+fn with_guard_file() -> Cluster {
+    let IngressController(addon, features) = controller(IngressFeatures::default());
+    let mut cluster =
+        Cluster::with(move |_| IngressDuty::new(addon.clone(), features).strict(true).guard_file(true).controllers());
+    add_node(&mut cluster, "a1", "a", None);
+    cluster
+}
+
+fn guard_file(cluster: &Cluster) -> String {
+    cluster.object(CONFIG_MAPS, NAMESPACE, NAME).unwrap().text(&["data", GUARD_FILE]).to_owned()
+}
+
+#[test]
+fn a_guard_in_the_file_is_no_object_and_no_template() {
+    let mut cluster = with_guard_file();
+    put(&mut cluster, INGRESSES, "admin", ingress("/{{{a}}\u{85}", "Exact", json!({USES: "login@file"})));
+    assert_eq!(protection(&cluster), "Missing");
+    let text = guard_file(&cluster);
+    assert!(text.is_ascii() && !text.contains("{{"), "{text}");
+    let file: Value = serde_json::from_str(&text).unwrap();
+    let routers: Vec<_> = file["http"]["routers"].as_object().unwrap().values().collect();
+    let rule = r#"Host("a.test") && Path("/{{{a}}\u0085")"#;
+    assert_eq!(routers, [&json!({"rule": rule, "priority": rule.len() + 1, "service": "traefik-guard"})]);
+    let snapshot = cluster.snapshot();
+    let addon = Addon::of(&snapshot).unwrap();
+    assert!(addon.is_refused(addon.routes()[0]));
+}
+
+#[test]
+fn guards_are_objects_until_no_pod_needs_them_and_external_dns_skips_them() {
+    let mut cluster = with_guard_file();
+    let labels = json!({"app.kubernetes.io/name": NAME, MANAGED_BY.0: MANAGED_BY.1});
+    let metadata = json!({"name": "traefik-old", "namespace": NAMESPACE, "labels": labels});
+    cluster.create("pods", json!({"metadata": metadata, "spec": {"containers": [{"name": NAME, "image": "t"}]}}));
+    put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "login@file"})));
+    assert!(guard_file(&cluster).contains("refusing-"));
+    let guard = cluster.objects(INGRESSES).into_iter().find(traefik::is_guard).unwrap();
+    assert_eq!(guard.annotation("external-dns.alpha.kubernetes.io/controller"), Some("barque"));
+    let after = |cluster: &mut Cluster, seconds: u64| {
+        cluster.advance(std::time::Duration::from_secs(seconds));
+        cluster.settle();
+        protection(cluster)
+    };
+    assert_eq!(after(&mut cluster, 60), "Missing 60");
+    cluster.patch_status("pods", NAMESPACE, "traefik-old", json!({"phase": "Succeeded"}));
+    assert_eq!(after(&mut cluster, 6), "Missing 60");
+    assert_eq!(after(&mut cluster, 11), "Missing");
+    assert!(cluster.object(SERVICES, NAMESPACE, "traefik-guard").is_none());
 }

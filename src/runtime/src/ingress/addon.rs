@@ -18,8 +18,14 @@ use super::rule::Scope;
 pub const ROUTES: [&str; 2] = ["ingresses.networking.k8s.io", INGRESS_ROUTES];
 /// The environment variable that the add-on's container has with `traefik.strict`.
 pub const STRICT_MARKER: &str = "BARQUE_STRICT";
+/// The environment variable that the add-on's container has if it reads guards from its ConfigMap.
+pub const GUARD_FILE_MARKER: &str = "BARQUE_GUARD_FILE";
 const CLASSES: &str = "ingressclasses.networking.k8s.io";
 pub(super) const NAME: &str = "traefik";
+
+pub(super) fn reads_file(container: &Value) -> bool {
+    container.list("env").iter().any(|it| it.text("name") == GUARD_FILE_MARKER)
+}
 
 /// The installed add-on, as its Deployment describes it.
 pub struct Addon<'a> {
@@ -53,7 +59,8 @@ impl<'a> Addon<'a> {
         }
         let container = deployment.at("spec").at("template").at("spec").list("containers").first()?;
         let is_strict = container.list("env").iter().any(|it| it.text("name") == STRICT_MARKER);
-        Some(Self { snapshot, provider: Provider::new(snapshot, container, is_strict), by_host: OnceCell::new() })
+        let provider = Provider::new(snapshot, container, is_strict, reads_file(container));
+        Some(Self { snapshot, provider, by_host: OnceCell::new() })
     }
 
     /// Whether `traefik.strict` is in effect.
@@ -218,9 +225,13 @@ impl<'a> Addon<'a> {
             || self.neighbours(route, &hosts).into_iter().any(|it| route::tls_options(it) != own)
     }
 
+    pub(super) fn has_strict_prefixes(&self) -> bool {
+        self.provider.has_flag("--providers.kubernetesingress.strictprefixmatching")
+    }
+
     /// A route's paths, in groups with their restrictions. Each rule of an IngressRoute has its own.
     fn restricted_paths<'r>(&self, route: &'r Object) -> Vec<(BTreeSet<String>, Vec<Path<'r>>)> {
-        let paths = route::paths(route, self.provider.has_flag("--providers.kubernetesingress.strictprefixmatching"));
+        let paths = route::paths(route, self.has_strict_prefixes());
         let ignored = route::ignored_annotation(route).map(|it| it.to_string());
         let mut shared: BTreeSet<String> = route::tls_options(route).into_iter().chain(ignored).collect();
         if route::is_ingress(route) {

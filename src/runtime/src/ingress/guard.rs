@@ -12,8 +12,8 @@ use super::route;
 
 /// A guard's label with the uid of the guarded route.
 pub const GUARD_SOURCE: &str = "app.kubernetes.io/instance";
-const ROLE: &str = "app.kubernetes.io/component";
-const REFUSING: &str = "refusing";
+pub(super) const ROLE: &str = "app.kubernetes.io/component";
+pub(super) const REFUSING: &str = "refusing";
 /// An Ingress has one priority, so each length of a rule needs a guard. Longer rules share the last one.
 const MAX_PRIORITIES: usize = 32;
 
@@ -49,8 +49,7 @@ impl Addon<'_> {
         guards
     }
 
-    /// Whether a stored guard outranks the route.
-    pub fn is_refused(&self, route: &Object) -> bool {
+    pub(super) fn is_refused_by_object(&self, route: &Object) -> bool {
         let all = ROUTES.into_iter().flat_map(|storage| self.snapshot.list(storage, Some(NAMESPACE)));
         all.map(|it| it.object())
             .any(|it| it.label(GUARD_SOURCE) == Some(route.uid()) && it.label(ROLE) == Some(REFUSING))

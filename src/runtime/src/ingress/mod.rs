@@ -7,6 +7,7 @@
 //! While a [`Gap`] is known, it ranks just above, because Traefik may be serving the route without the restriction.
 
 mod addon;
+mod file;
 mod flags;
 mod gap;
 mod guard;
@@ -15,7 +16,8 @@ mod route;
 mod rule;
 mod unserved;
 
-pub use self::addon::{Addon, ROUTES, STRICT_MARKER};
+pub use self::addon::{Addon, GUARD_FILE_MARKER, ROUTES, STRICT_MARKER};
+pub use self::file::GUARD_FILE;
 pub use self::flags::flag_problems;
 pub use self::gap::Gap;
 pub use self::guard::GUARD_SOURCE;

@@ -15,6 +15,7 @@ use super::route::qualified;
 pub(super) struct Provider<'a> {
     snapshot: &'a Snapshot,
     pub is_strict: bool,
+    pub has_guard_file: bool,
     /// In lower case.
     flags: Vec<String>,
     /// By storage name and [`traefik::id`].
@@ -22,7 +23,7 @@ pub(super) struct Provider<'a> {
 }
 
 impl<'a> Provider<'a> {
-    pub fn new(snapshot: &'a Snapshot, container: &Value, is_strict: bool) -> Self {
+    pub fn new(snapshot: &'a Snapshot, container: &Value, is_strict: bool, has_guard_file: bool) -> Self {
         let mut objects = BTreeMap::new();
         for storage in [MIDDLEWARES, TLS_OPTIONS] {
             for record in snapshot.list(storage, None) {
@@ -36,7 +37,8 @@ impl<'a> Provider<'a> {
                 objects.insert((storage, id), &**record);
             }
         }
-        Self { snapshot, is_strict, flags: container.texts("args").map(str::to_ascii_lowercase).collect(), objects }
+        let flags = container.texts("args").map(str::to_ascii_lowercase).collect();
+        Self { snapshot, is_strict, has_guard_file, flags, objects }
     }
 
     /// Whether a flag begins like this, and is not turned off.
@@ -75,6 +77,7 @@ impl<'a> Provider<'a> {
                 return Ok(Some(&**record.object()));
             }
             ("retry", "file") | (_, "internal") => true,
+            (_, "file") if self.has_guard_file => false,
             (_, "file") => {
                 self.has_flag("--providers.file.directory")
                     || !self.has_flag("--providers.file.filename=/config/middlewares.yaml")

@@ -22,6 +22,8 @@ pub(super) struct Path<'a> {
     /// The item of `http.paths` or of `routes`.
     pub entry: &'a Value,
     pub priority: i64,
+    /// The rule of its router. Empty for an IngressRoute, whose `entry` has it.
+    pub rule: String,
 }
 
 impl Path<'_> {
@@ -47,7 +49,12 @@ pub(super) fn paths(route: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
         return Vec::new();
     }
     let all = route.at("spec").list("routes").iter().flat_map(|entry| {
-        rule::scopes(entry.text("match")).into_iter().map(move |scope| Path { scope, entry, priority: priority(entry) })
+        rule::scopes(entry.text("match")).into_iter().map(move |scope| Path {
+            scope,
+            entry,
+            priority: priority(entry),
+            rule: String::new(),
+        })
     });
     all.take(MAX_PATHS).collect()
 }
@@ -76,22 +83,36 @@ fn ingress_paths(ingress: &Object, strict_prefixes: bool) -> Vec<Path<'_>> {
             };
             let of_host = (!host.is_empty()).then(|| match host.strip_prefix('*') {
                 Some(rest) if is_v2 => format!("HostRegexp(`{{subdomain:[a-zA-Z0-9-]+}}{rest}`)"),
-                _ => format!("Host({host:?})"),
+                _ => format!("Host({})", quoted(host)),
             });
             let of_path = (!path.is_empty()).then(|| {
                 if scope.matcher == Matcher::Segments {
-                    let path = scope.path;
-                    let below = format!("{path}/");
-                    format!("(Path({path:?}) || PathPrefix({below:?}))")
+                    format!("(Path({}) || PathPrefix({}))", quoted(scope.path), quoted(&format!("{}/", scope.path)))
                 } else {
-                    format!("{matcher}({path:?})")
+                    format!("{matcher}({})", quoted(path))
                 }
             });
-            let length = of_host.into_iter().chain(of_path).collect::<Vec<_>>().join(" && ").len();
-            paths.push(Path { scope: Scope { host, ..scope }, entry, priority: chosen.unwrap_or(length as i64) });
+            let rule = of_host.into_iter().chain(of_path).collect::<Vec<_>>().join(" && ");
+            let priority = chosen.unwrap_or(rule.len() as i64);
+            paths.push(Path { scope: Scope { host, ..scope }, entry, priority, rule });
         }
     }
     paths
+}
+
+/// A string literal of Go.
+fn quoted(text: &str) -> String {
+    printable(&Value::from(text).to_string())
+}
+
+/// JSON in which other than printable characters are escaped, in a way that both Go and YAML read.
+pub(super) fn printable(json: &str) -> String {
+    let escape = |c: char| match u32::from(c) {
+        _ if c.is_ascii_graphic() || c.escape_debug().len() == 1 => c.to_string(),
+        code @ ..=0xffff => format!("\\u{code:04x}"),
+        code => format!("\\U{code:08x}"),
+    };
+    json.chars().map(escape).collect()
 }
 
 pub(super) fn is_ingress(route: &Object) -> bool {
