@@ -1,5 +1,5 @@
 //! Containers of others that write to a unique Pod's data. The agent may not stop them, so it reports them, and starts
-//! nothing beside them.
+//! nothing beside a copy of a Pod's container.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};

@@ -14,6 +14,7 @@ use crate::docker::foreign::Guarded;
 use crate::docker::mounts::adapt::adapt;
 use crate::docker::mounts::populate::populate;
 use crate::engine::namespaces::Mounts;
+use crate::engine::ownership::Origin;
 use crate::engine::{Engine, message, registry};
 use crate::pods::backoff::CONFIG;
 use crate::pods::env::secret_variables;
@@ -252,13 +253,15 @@ impl Worker {
         Ok(Start::Running(id))
     }
 
-    /// A container of others beside which a unique Pod must not start.
+    /// A copy of a Pod's container, beside which a unique Pod must not start. Any other writer, such as a backup tool,
+    /// may be there on purpose, and is only reported.
     async fn foreign_writer(&self, desired: &Desired) -> Result<Option<String>, bollard::errors::Error> {
         let engine = &self.shared.engine;
         let Some(guarded) = Guarded::of(&engine.data_dir, desired, || self.shared.csi_sources(desired)) else {
             return Ok(None);
         };
-        let writer = engine.list_all(&[]).await?.into_iter().find(|container| guarded.is_written_by(container));
+        let mut listed = engine.list_all(&[]).await?.into_iter();
+        let writer = listed.find(|container| container.origin == Origin::Copy && guarded.is_written_by(container));
         Ok(writer.map(|container| format!("{:.12} ({})", container.id, container.name)))
     }
 

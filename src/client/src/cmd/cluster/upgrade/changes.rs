@@ -668,8 +668,8 @@ pub const CHANGES: &[Change] = &[
         when: |_| true,
         scope: Scope::Cluster,
         effect: Sentence::text(
-            "A unique Pod starts no container while one that is not Barque's has its claim mounted for writing, and \
-             the status reports that container.",
+            "The status reports a container that is not Barque's and has a unique Pod's claim mounted for writing. \
+             If that is a copy of a Pod's container, the Pod starts none beside it.",
         ),
         remedy: Sentence::text("mount the claim's directory read-only in such a container"),
     },
