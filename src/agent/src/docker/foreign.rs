@@ -115,7 +115,7 @@ impl DockerRuntime {
             match self.shared.engine.sweep_records(&unused).await {
                 Ok(found) => unused = found,
                 Err(error) => {
-                    tracing::warn!(error = message(&error), "cannot remove unused container records")
+                    tracing::warn!(error = message(&error), "cannot remove unused container records");
                 }
             }
         }
