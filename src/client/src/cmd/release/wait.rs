@@ -1,7 +1,7 @@
 //! Follows a revision until the leader has decided about it. The command only looks on: ending it
 //! changes nothing in the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
@@ -9,6 +9,7 @@ use barque_admin::routes::releases::{GetRevision, Phase, Revision, RevisionId};
 use barque_api::failure_output::FailureOutput;
 use barque_api::manifest::RevisionDetails;
 use barque_process::errors::chain;
+use reqwest::Method;
 use serde::Deserialize as _;
 use tokio::time::Instant;
 
@@ -64,6 +65,7 @@ fn verdict(cluster: &Cluster, decided: Revision, details: &RevisionDetails) -> R
 /// Prints each line of progress when it changes, and then any failed container's output. Rides out failures of masters.
 async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, RevisionDetails), ReleaseError> {
     let (mut poll, mut unwatched_since) = (Poll::new(GRACE), None::<Instant>);
+    let mut stopped = BTreeMap::new();
     while poll.again().await {
         let request = GetRevision { namespace: id.namespace.clone(), name: id.name.clone(), revision: id.revision };
         let lines = match cluster.remote.call_with(request, ONE_ROUND).await {
@@ -81,7 +83,8 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
                 poll.timeout = GRACE.saturating_add(Duration::from_secs(own));
                 unwatched_since = details.is_unwatched.then(|| unwatched_since.unwrap_or_else(Instant::now));
                 let is_overdue = unwatched_since.is_some_and(|since| since.elapsed() >= UNWATCHED_GRACE);
-                let mut lines = progress(&revision);
+                find_stopped(cluster, &revision, &mut stopped).await;
+                let mut lines = progress(&revision, &stopped);
                 lines.extend(is_overdue.then(|| format!("Warning: {}", revision.message)));
                 lines
             }
@@ -96,10 +99,34 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
     Err(ReleaseError::GaveUp { id: id.clone() })
 }
 
-fn progress(revision: &Revision) -> Vec<String> {
+/// Records for each healthy workload, once, whether it has no replicas. To a rollout, such a one is complete.
+async fn find_stopped(cluster: &Cluster, revision: &Revision, stopped: &mut BTreeMap<String, bool>) {
+    for member in revision.objects.iter().flatten() {
+        let Some(kind @ ("deployment" | "statefulset")) = member.storage.strip_suffix("s.apps") else { continue };
+        let name = format!("{kind}.apps/{}", member.name);
+        let is_healthy = revision.workloads.iter().any(|workload| workload.name == name && workload.state == "Healthy");
+        if !is_healthy || stopped.contains_key(&name) {
+            continue;
+        }
+        let path = format!("/apis/apps/v1/namespaces/{}/{kind}s/{}", member.namespace, member.name);
+        // Without a response, the masters' word stands.
+        if let Ok(live) = cluster.remote.json_with(Method::GET, &path, None, ONE_ROUND).await {
+            stopped.insert(name, live["spec"]["replicas"] == 0);
+        }
+    }
+}
+
+fn progress(revision: &Revision, stopped: &BTreeMap<String, bool>) -> Vec<String> {
     let mut lines = Vec::new();
     for workload in &revision.workloads {
-        let state = if workload.message.is_empty() { workload.state.to_lowercase() } else { workload.message.clone() };
+        let is_stopped = workload.state == "Healthy" && stopped.get(&workload.name) == Some(&true);
+        let state = if is_stopped {
+            "stopped".to_owned()
+        } else if workload.message.is_empty() {
+            workload.state.to_lowercase()
+        } else {
+            workload.message.clone()
+        };
         lines.push(format!("{}: {state}", workload.name));
     }
     if !lines.is_empty() && revision.workloads.iter().all(|workload| workload.state == "Healthy") {
