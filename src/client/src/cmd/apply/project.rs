@@ -389,6 +389,12 @@ impl Project {
         let (project, objects) = (conversion.project.as_str(), &mut conversion.converted.objects);
         let own: Vec<Value> = live.iter().filter(|workload| is_service(workload, project)).cloned().collect();
         writers::record(objects, &own, &inactive);
+        for service in writers::no_longer_sharing(objects, &own) {
+            cluster.note(format!(
+                "Warning: {service} no longer has x-shares-data. If a service of another project writes to its data, \
+                 whichever of the two restarts next waits until the other stops"
+            ));
+        }
         let is_applied = |workload: &Value| {
             let mut applied = objects.iter().chain(manifests);
             applied

@@ -48,6 +48,13 @@ pub fn record(objects: &mut [Value], live: &[Value], inactive: &BTreeSet<String>
     }
 }
 
+/// The services that lose `x-shares-data` and still write to data. `live` are the project's workloads in the cluster.
+pub fn no_longer_sharing(objects: &[Value], live: &[Value]) -> Vec<String> {
+    let shared = |name: &str| live.iter().map(writer).any(|old| old.name == name && old.shares_data);
+    let applied = objects.iter().filter(|object| is_deployment(object)).map(writer);
+    applied.filter(|own| !own.shares_data && !own.data.is_empty() && shared(&own.name)).map(|own| own.name).collect()
+}
+
 /// One of the `objects` that would wait for as long as `other` runs, and the data that both write to.
 /// Anchors keep the users of a path on one node.
 pub fn blocked_by(objects: &[Value], other: &Value) -> Option<(String, String)> {
@@ -119,6 +126,8 @@ mod tests {
         let mut live = project("db:a");
         live[0]["metadata"]["annotations"][SHARES_DATA] = json!("true");
         assert_eq!(blocked_by(&applied("backup:a", &[]), &live[0]), None);
+        assert_eq!(no_longer_sharing(&project("db:a web:b"), &live), ["db"]);
+        assert!(no_longer_sharing(&live, &live).is_empty());
         assert_eq!(applied("db:a", &live)[0]["metadata"]["annotations"][WRITERS], r#"{"a":[]}"#);
     }
 }
