@@ -19,6 +19,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
     one-off internal restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
     configuration restart-on-change hook-run former-hook shared-paths inputs pinned-images writers shares-data \
+    created-for created-for-namespace \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces \
     failed-move import move-cause move-undone serving-since sources unknown-keys init host-gateway copied dump-trial";
 /// Admission checks these; see [`guarded`].

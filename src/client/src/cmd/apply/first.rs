@@ -25,6 +25,7 @@ use super::{chart_secrets, data, existing};
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::release::error::ReleaseError;
 use crate::cmd::release::hooks::client::Client;
+use crate::cmd::release::hooks::early::{Occasion, Sweep};
 use crate::cmd::release::hooks::error::HookError;
 use crate::cmd::release::hooks::inputs::{self, Content, as_started, id};
 use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, is_task, state};
@@ -312,6 +313,7 @@ impl First<'_> {
                     .extend(inputs::claims(object, namespace).into_iter().map(|it| (plan::weight(object), it)));
             }
         }
+        runner.precedes = preview.release.as_ref().map(|recorded| recorded.id.clone());
         let newest = preview.release.as_ref().map_or(0, |it| it.id.revision - u64::from(it.created));
         for (job, shown) in members.iter().zip(&mut plan.members.objects).filter(|(job, _)| is_first_job(job)) {
             if let Some(live) = runner.client.live(job).await? {
@@ -534,7 +536,36 @@ impl First<'_> {
         };
         let sent = sent.await;
         probes.release(self.cluster, matches!(sent, Ok((_, Ok(_))))).await;
+        if let Ok((_, Ok(reply))) = &sent {
+            Box::pin(self.sweep(&reply.body)).await;
+        }
         sent
+    }
+
+    /// Settles what this apply and unfinished ones have created early. The revision is in place whatever happens here.
+    async fn sweep(&self, applied: &Applied) {
+        let (Some(recorded), dry_run) = (&applied.release, self.request.dry_run) else { return };
+        let revision = recorded.id.revision - u64::from(dry_run && recorded.created);
+        let sweep = Sweep {
+            remote: &self.cluster.remote,
+            head: &RevisionId { revision, ..recorded.id.clone() },
+            occasion: if self.request.args.prune { Occasion::Prune } else { Occasion::Apply },
+            dry_run,
+            applied: applied.items.iter().map(|item| item.name.as_str()).collect(),
+        };
+        match sweep.run().await {
+            Ok(lines) => {
+                for line in lines {
+                    self.cluster.note(line);
+                }
+            }
+            // Whoever may not read the history has nothing to compare with.
+            Err(HookError::Call(CallError::Refused { code: 403 | 404, .. })) if !self.request.args.prune => {}
+            Err(error) => {
+                let why = self.cluster.explain(&error);
+                self.cluster.note(format!("Warning: objects of an unfinished apply may be left: {why}"));
+            }
+        }
     }
 
     /// Checks the whole release, and then runs what precedes its transaction.

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use barque_admin::call::{CallError, Options, Reply};
-use barque_admin::pace::Pace;
-use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::call::{Options, Reply};
+use barque_admin::remote::Remote;
 use barque_admin::routes::releases::{
     Applied, ListReleases, ListRevisions, RevisionId, Revisions, RollBack, TICKET_NAME,
 };
 use barque_api::cron::go_duration;
 use barque_api::names;
-use reqwest::Method;
-use serde_json::Value;
 
 use super::error::ReleaseError;
+pub use super::update::update;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// The requests that follow it retry, and report a cluster that is down.
@@ -80,19 +78,5 @@ pub async fn rollback(remote: &Remote, newest: &RevisionId, to: u64, dry_run: bo
             Err(ReleaseError::UnknownOutcome { id: newest.clone() })
         }
         other => Ok(other?.body),
-    }
-}
-
-/// Changes an object as a field manager. `edit` must be idempotent.
-pub async fn update(remote: &Remote, path: &str, manager: &str, edit: impl Fn(&mut Value)) -> Result<(), RemoteError> {
-    let (target, mut conflicts) = (format!("{path}?fieldManager={manager}"), 0);
-    loop {
-        let mut object = remote.json(Method::GET, path, None).await?;
-        edit(&mut object);
-        match remote.json_with(Method::PUT, &target, Some(&object), Options::DEFAULT.repeatable()).await {
-            Ok(_) => return Ok(()),
-            Err(CallError::Refused { code: 409, .. }) if conflicts < Pace::MAX_CONFLICTS => conflicts += 1,
-            Err(error) => return Err(error.into()),
-        }
     }
 }

@@ -19,4 +19,5 @@ pub mod rollback;
 pub mod run;
 pub mod streams;
 mod terminal;
+mod update;
 pub mod wait;

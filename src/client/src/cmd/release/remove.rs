@@ -1,10 +1,11 @@
 //! `barque remove`.
 
 use barque_admin::routes::releases::{Remove, RevisionId};
-use barque_process::{errln, out};
+use barque_process::{errln, out, outln};
 use clap::Args;
 
 use super::error::ReleaseError;
+use super::hooks::early::{Occasion, Sweep};
 use super::hooks::run::report;
 use super::hooks::stored::{Choice, Stored};
 use super::objects::{Release, ReleaseArgs};
@@ -45,10 +46,16 @@ pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
     for note in applied.notes() {
         errln!("{}", relayed(note));
     }
+    let (remote, head) = (&release.remote, &release.head.id);
+    let sweep = Sweep { remote, head, occasion: Occasion::Remove, dry_run: args.dry_run, applied: Vec::new() };
+    let swept = Box::pin(sweep.run()).await;
+    for line in swept.iter().flatten() {
+        outln!("{line}");
+    }
     let recorded = applied.release.filter(|_| !args.dry_run);
-    if applied.pruned.is_empty() {
+    if applied.pruned.is_empty() && swept.as_ref().is_ok_and(Vec::is_empty) {
         errln!("Nothing is left to remove.");
-    } else if let Some(recorded) = &recorded {
+    } else if let Some(recorded) = recorded.as_ref().filter(|_| !applied.pruned.is_empty()) {
         let RevisionId { namespace, name, revision } = &recorded.id;
         let remedy = Remedy::new("barque rollback {} -n {}", &[name, namespace]);
         errln!("Release {namespace}/{name}: revision {revision} removes it. `{remedy}` brings it back.");
@@ -57,5 +64,6 @@ pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
         report(&release.remote, &recorded.id, &ran).await?;
         hooks.after(&recorded.id).await?;
     }
+    swept?;
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! A *task* is a Job or Pod that the command waits for.
 
 pub mod client;
+pub mod early;
 pub mod error;
 pub mod former;
 pub mod inputs;

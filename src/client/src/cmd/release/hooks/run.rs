@@ -20,7 +20,7 @@ use super::client::Client;
 use super::error::HookError;
 use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
 use super::plan::{self, State, is_deleted, is_task, state};
-use super::{former, output, trial};
+use super::{early, former, output, trial};
 use crate::cmd::release::poll::Poll;
 use crate::cmd::remedy::Remedy;
 
@@ -47,10 +47,17 @@ pub struct Runner<'a> {
     pub contents: BTreeMap<String, Content>,
     /// The claims of the databases that run first, each with its database's weight.
     pub claims: Vec<(Option<i64>, Value)>,
+    /// The release whose transaction follows. See [`early`].
+    pub precedes: Option<RevisionId>,
 }
 
 fn stamp(object: &Value) -> &str {
     object["metadata"]["annotations"].text(STAMP)
+}
+
+/// Such a Service changes with each of its Jobs, which no rollback runs again.
+fn is_service_of_job(object: &Value) -> bool {
+    object["kind"] == "Service" && object["metadata"]["annotations"].text("barque.dev/workload").starts_with("job/")
 }
 
 /// The stamped hooks for some runs of one phase.
@@ -85,7 +92,15 @@ async fn report_with(
 
 impl<'a> Runner<'a> {
     pub fn new(client: Client<'a>, prefix: &'a str, timeout: Duration) -> Self {
-        Self { client, prefix, timeout, outwaits_running: false, contents: BTreeMap::new(), claims: Vec::new() }
+        Self {
+            client,
+            prefix,
+            timeout,
+            outwaits_running: false,
+            contents: BTreeMap::new(),
+            claims: Vec::new(),
+            precedes: None,
+        }
     }
 
     /// Runs the unfinished hooks of a phase that follows the revision `id`.
@@ -249,7 +264,16 @@ impl<'a> Runner<'a> {
         }
         for (item, object) in applied.items.iter().zip(objects).filter(|(item, _)| item.result != "unchanged") {
             errln!("{prefix}{} {}", item.name, item.result);
-            if item.result == "configured" && !is_hook(object) {
+            if let Some(release) = self.precedes.as_ref().filter(|_| item.result == "created" && !is_hook(object))
+                && let Err(error) = early::mark(self.client, object, release).await
+            {
+                errln!(
+                    "{prefix}Warning: cannot label {}, so it stays if this apply fails: {}",
+                    item.name,
+                    chain(&error)
+                );
+            }
+            if item.result == "configured" && !is_hook(object) && !is_service_of_job(object) {
                 errln!("{prefix}Warning: {} has changed before the rest, so no rollback restores it", item.name);
             }
         }
