@@ -66,6 +66,14 @@ impl Listed {
         matches!(self.state, Some(State::RUNNING | State::PAUSED | State::RESTARTING))
     }
 
+    /// The Pod's container that it runs again: a dashboard's "recreate" keeps the name, and a copy for debugging has
+    /// another.
+    pub fn recreates(&self) -> Option<&str> {
+        let has_its_name = labels::name_from(&self.labels).is_some_and(|expected| expected == self.name);
+        let container = self.labels.get(labels::CONTAINER).map(String::as_str);
+        container.filter(|_| self.origin == Origin::Copy && self.is_running() && has_its_name)
+    }
+
     /// Whether it can write to this path, or below it.
     pub fn writes_in(&self, directory: &Path) -> bool {
         self.is_running() && self.writable.iter().any(|path| path.starts_with(directory))
@@ -299,6 +307,8 @@ mod tests {
         write_record(&fake.assign_record(), "original").await;
         fake.has(&[("copy", &fake.name), ("original", "renamed"), ("committed", "debug")]);
         assert_eq!(fake.own().await, ["original"]);
+        let listed = fake.engine.list_all(&[]).await.unwrap();
+        assert_eq!(listed.iter().map(Listed::recreates).collect::<Vec<_>>(), [Some("a"), None, None]);
         assert!(is_status(&fake.engine.create(&fake.name, fake.body()).await.unwrap_err(), 409));
         assert!(fake.removed.lock().is_empty());
     }

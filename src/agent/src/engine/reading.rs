@@ -10,6 +10,7 @@ use bollard::query_parameters::EventsOptionsBuilder;
 use futures::StreamExt as _;
 use nix::sys::signal::Signal;
 
+use super::ownership::{Listed, Origin};
 use super::{Engine, is_status, label, labels, namespaces, sandbox, time};
 use crate::pods::model::{ContainerRecord, Observed, SandboxRecord};
 
@@ -30,6 +31,8 @@ pub(crate) struct Reading {
     pub paused: Vec<String>,
     /// The containers and sandboxes that the engine calls running, with the pid of their first process.
     pub pids: Vec<(String, i64)>,
+    /// Others' containers with the Pod's labels.
+    pub copies: Vec<Listed>,
 }
 
 /// What the engine's recent events say about a container's end.
@@ -44,13 +47,17 @@ pub(crate) struct Ending {
 impl Engine {
     /// An exit in `known` stays as it was first seen, since a start by hand overwrites the engine's record of it.
     pub(crate) async fn read(&self, uid: &str, known: &Observed) -> Result<Reading, Error> {
-        let Reading { mut seen, mut revived, mut paused, mut pids } = Reading::default();
+        let Reading { mut seen, mut revived, mut paused, mut pids, mut copies } = Reading::default();
         let mut sandboxes: Vec<SandboxRecord> = Vec::new();
-        for found in self.find(&[(labels::UID, uid)]).await? {
+        for found in self.list_all(&[(labels::UID, uid)]).await? {
+            if found.origin == Origin::Copy {
+                copies.push(found);
+                continue;
+            }
             let has_ended = |old: &&ContainerRecord| old.id == found.id && old.exit().is_some_and(|it| !it.is_lost());
             let ended = known.containers.iter().find(has_ended);
             seen.containers.extend(ended.cloned());
-            if ended.is_some() && !found.running {
+            if ended.is_some() && !found.is_running() {
                 continue;
             }
             let Some(inspect) = self.inspect(&found.id).await? else { continue };
@@ -81,7 +88,7 @@ impl Engine {
         seen.stale_sandboxes = sandboxes.into_iter().map(|sandbox| sandbox.id).collect();
         seen.containers.sort_by(|a, b| (&a.name, a.restarts, &a.id).cmp(&(&b.name, b.restarts, &b.id)));
         revived.extend(superseded(&seen));
-        Ok(Reading { seen, revived, paused, pids })
+        Ok(Reading { seen, revived, paused, pids, copies })
     }
 
     /// A Pod's sandboxes that are no containers. It needs no call to the engine.

@@ -5,9 +5,11 @@ use bollard::errors::Error;
 
 use super::outside::NewExit;
 use super::*;
+use crate::docker::foreign::Guarded;
 use crate::docker::missed_exits;
 use crate::docker::namespaces::lifetime;
 use crate::engine::namespaces::is_mounted;
+use crate::engine::ownership::Listed;
 use crate::engine::reading::Reading;
 use crate::pods::history;
 use crate::pods::interruption::exits_matter;
@@ -203,17 +205,37 @@ async fn list(shared: &Shared, desired: &Desired, known: &Observed) -> Result<Re
             Some(network) => network.read(desired, known).await?,
             None => shared.engine.read(desired.uid(), known).await?,
         };
-        if reading.revived.is_empty() {
+        let twins = twins_of_copies(shared, desired, &reading);
+        if reading.revived.is_empty() && twins.is_empty() {
             return Ok(reading);
         }
         if std::mem::replace(&mut is_again, true) {
             sleep(ENGINE_PAUSE).await;
         }
+        let pod = [desired.namespace(), desired.name(), desired.uid()];
         for id in &reading.revived {
             tracing::warn!(pod = desired.full_name(), container = id, "killing a container that was started again");
             shared.engine.kill(id, "SIGKILL").await?;
+            let text = "Killed a container that was started again in Docker: a Pod's container runs only once";
+            shared.outbox.pod_event(pod, "Warning", "Killing", text, "");
         }
-        let text = "Killed a container that was started again in Docker: a Pod's container runs only once";
-        shared.outbox.pod_event([desired.namespace(), desired.name(), desired.uid()], "Warning", "Killing", text, "");
+        for id in &twins {
+            tracing::warn!(pod = desired.full_name(), container = id, "killing a container whose copy runs");
+            shared.engine.kill(id, "SIGKILL").await?;
+            let text = "Killed a container, because a copy that is not Barque's runs on its data; stop that copy";
+            shared.outbox.pod_event(pod, "Warning", "Killing", text, "");
+        }
     }
+}
+
+/// A unique Pod's running containers that someone has recreated on the same data. The copy is not the agent's to stop,
+/// so its own container gives way.
+fn twins_of_copies(shared: &Shared, desired: &Desired, reading: &Reading) -> Vec<String> {
+    let is_writer = |copy: &Listed| {
+        Guarded::of(&shared.engine.data_dir, desired, || shared.csi_sources(desired))
+            .is_some_and(|guarded| guarded.is_written_by(copy))
+    };
+    let is_recreated = |name: &str| reading.copies.iter().any(|copy| copy.recreates() == Some(name) && is_writer(copy));
+    let running = reading.seen.containers.iter().filter(|record| record.running());
+    running.filter(|record| is_recreated(&record.name)).map(|record| record.id.clone()).collect()
 }
