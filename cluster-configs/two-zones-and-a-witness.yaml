@@ -32,7 +32,7 @@ images: {copyBetweenNodes: true, pinComposeProjects: true, backUp: true, collect
 nodes: {mountNamespaces: true}
 releases: {strict: true}
 teams: {wildcardsOwnNames: true}
-traefik: {strict: true, guardFile: true}
+traefik: {strict: true, internalGuards: true}
 ports: {allAddresses: true}
 identities: {kubernetes: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.

@@ -104,6 +104,8 @@ pub(crate) struct MasterFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupConfig>,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub identities: IdentitiesConfig,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub images: ImagesConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub nodes: NodesConfig,
@@ -111,8 +113,6 @@ pub(crate) struct MasterFile {
     pub notifications: NotificationsConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub ports: PortsConfig,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub identities: IdentitiesConfig,
     #[serde(default, skip_serializing_if = "is_default")]
     pub releases: ReleasesConfig,
     #[serde(default, skip_serializing_if = "is_default")]

@@ -85,12 +85,12 @@ pub struct MasterOverlay {
     /// See [`ServerConfig::backup`]; a relative directory lies in each
     /// master's own.
     pub backup: Option<BackupConfig>,
+    pub(crate) identities: IdentitiesConfig,
     pub(crate) images: ImagesConfig,
     /// See [`MasterConfig::nodes`].
     pub nodes: NodesConfig,
     pub(crate) notifications: NotificationsConfig,
     pub(crate) ports: PortsConfig,
-    pub(crate) identities: IdentitiesConfig,
     pub(crate) releases: ReleasesConfig,
     pub(crate) teams: TeamsConfig,
     pub(crate) traefik: TraefikConfig,

@@ -12,7 +12,7 @@ pub struct TraefikConfig {
     pub strict: Option<bool>,
     /// Whether the routes that refuse those requests are a file of Traefik's, instead of Ingresses.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub guard_file: Option<bool>,
+    pub internal_guards: Option<bool>,
 }
 
 impl TraefikConfig {
@@ -21,8 +21,8 @@ impl TraefikConfig {
         self.strict == Some(true)
     }
 
-    /// Whether `traefik.guardFile` is on.
-    pub fn has_guard_file(&self) -> bool {
-        self.guard_file == Some(true)
+    /// Whether `traefik.internalGuards` is on.
+    pub fn has_internal_guards(&self) -> bool {
+        self.internal_guards == Some(true)
     }
 }

@@ -95,7 +95,7 @@ pub fn all(
     let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
     if let Some(addon) = config.ingress.addon(config.defaults) {
         let duty = IngressDuty::new(addon, features).strict(config.traefik.is_strict());
-        duties.push(Arc::new(duty.guard_file(config.traefik.has_guard_file())));
+        duties.push(Arc::new(duty.guard_file(config.traefik.has_internal_guards())));
     }
     duties.push(Arc::new(barque_releases::Releases::new(Arc::clone(pipeline), Some(nodes))));
     duties.extend(config.images.collects_garbage().then(barque_releases::replaced_jobs_duty));

@@ -39,7 +39,7 @@ pub enum Feature {
     CollectGarbage,
     AllAddresses,
     KubernetesIdentities,
-    GuardFile,
+    InternalGuards,
 }
 
 /// One default.
@@ -250,7 +250,7 @@ pub const GENERATIONS: &[Generation] = &[
     },
     Generation {
         number: 7,
-        options: &["identities", "ports", "traefik.guardFile"],
+        options: &["identities", "ports", "traefik.internalGuards"],
         rows: &[
             Row {
                 feature: Feature::AllAddresses,
@@ -263,8 +263,8 @@ pub const GENERATIONS: &[Generation] = &[
                 change: "Admission and audit see controllers and nodes as in Kubernetes, not in system:masters.",
             },
             Row {
-                feature: Feature::GuardFile,
-                setting: Some(("traefik.guardFile", "true")),
+                feature: Feature::InternalGuards,
+                setting: Some(("traefik.internalGuards", "true")),
                 change: "With traefik.strict, Traefik restarts, and the Ingresses named traefik-guard-* become a file.",
             },
         ],

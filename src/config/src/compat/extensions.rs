@@ -73,7 +73,7 @@ impl Extensions {
             nodes: NodesConfig { mount_namespaces: Some(true) },
             releases: ReleasesConfig { strict: Some(true) },
             teams: TeamsConfig { wildcards_own_names: Some(true) },
-            traefik: TraefikConfig { strict: Some(true), guard_file: Some(true) },
+            traefik: TraefikConfig { strict: Some(true), internal_guards: Some(true) },
             ports: PortsConfig { all_addresses: Some(true) },
             identities: IdentitiesConfig { kubernetes: Some(true) },
             ..Self::default()

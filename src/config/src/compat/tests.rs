@@ -12,7 +12,7 @@ const SECTIONS: [&str; 13] = [
     "failover: {rebalance: false, replaceStuckPods: true, replacePods: true, terminationDelayMs: 1}",
     "failover: {drainUnfitMasters: true}, images: {copyBetweenNodes: true}, releases: {strict: false}, nodes: {}",
     "volumes: {nfs: 'files:/srv', ceph: {monitors: a, pool: p, keyFile: /k}}, notifications: {caFile: /ca}",
-    "teams: {wildcardsOwnNames: false}, traefik: {strict: true, guardFile: true}, ports: {allAddresses: true}, identities: {}",
+    "teams: {wildcardsOwnNames: false}, traefik: {strict: true, internalGuards: true}, ports: {allAddresses: true}, identities: {}",
     "teams: {zzz: 1}",
     "zzz: 1",
     "failover: 1",

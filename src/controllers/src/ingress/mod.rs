@@ -63,7 +63,7 @@ impl IngressDuty {
         Self(Installer { is_strict, ..self.0 })
     }
 
-    /// Sets `traefik.guardFile`.
+    /// Sets `traefik.internalGuards`.
     pub fn guard_file(self, guard_file: bool) -> Self {
         Self(Installer { guard_file, ..self.0 })
     }

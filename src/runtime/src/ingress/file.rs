@@ -1,7 +1,7 @@
 //! Guards as routers of Traefik's file provider, which no other program sees.
 //!
 //! Traefik follows the updates of a mounted ConfigMap only if it watches the directory. With a single file, as in
-//! clusters without `traefik.guardFile`, it sees the first update and no other.
+//! clusters without `traefik.internalGuards`, it sees the first update and no other.
 
 use barque_api::Object;
 use barque_api::traefik::{GUARD, NAMESPACE, values};
