@@ -3,6 +3,7 @@
 //! The manifests serve only as the list of the leader's fields. Their values are taken from the stored object.
 
 use barque_api::Object;
+use barque_runtime::ingress::GUARD_FILE;
 use barque_settings::TraefikOptions;
 use serde_json::Value;
 
@@ -32,6 +33,9 @@ pub fn undone_edit(storage: &str, old: &Object, new: Option<&Object>) -> Option<
         let [before, after] = [old, new].map(|object| object.0.get(key).unwrap_or(&Value::Null));
         changed(key, shape, before, after, &mut fields);
     }
+    // The guards' controller writes this key, so no manifest has it.
+    let guards = ["data", GUARD_FILE];
+    fields.extend((old.get(&guards).is_some() && old.get(&guards) != new.get(&guards)).then(|| guards.join(".")));
     if !fields.is_empty() {
         return Some(format!("the leader will undo the change of {}; {GUIDE}", fields.join(", ")));
     }
@@ -97,6 +101,12 @@ mod tests {
             assert_eq!(found.is_some(), expected.is_some(), "{field}: {found:?}");
             assert!(found.iter().zip(expected).all(|(text, part)| text.contains(part)), "{found:?}");
         }
+        let [old, new] = ["http: {}", ""].map(|guards| {
+            let mut config = installed("configmaps");
+            config.set(&["data", GUARD_FILE], json!(guards));
+            config
+        });
+        assert!(undone_edit("configmaps", &old, Some(&new)).unwrap().contains("data.guards.yaml"));
         let mut service = installed(SERVICES);
         assert!(undone_edit(SERVICES, &service, None).is_some());
         service.set(&["metadata", "namespace"], json!("shop"));
