@@ -140,10 +140,14 @@ async fn recreate(node: &Node, round: &Round, spared: &mut Vec<Process>) -> Harn
     let (name, mut copy) = (inspected[0]["Name"].as_str().unwrap_or_default(), inspected[0]["Config"].clone());
     copy["HostConfig"] = inspected[0]["HostConfig"].clone();
     (copy["Entrypoint"], copy["Cmd"]) = (json!(["sleep"]), json!(["1000000"]));
+    // Docker reports the sandbox's host name, and refuses one for a container that joins another's network.
+    if copy["HostConfig"]["NetworkMode"].as_str().is_some_and(|mode| mode.starts_with("container:")) {
+        copy["Hostname"] = json!("");
+    }
     let name = name.trim_start_matches('/');
     let script = format!(
         "set -e; docker stop {old}; docker rename {old} {name}-old
-        curl -sSf --noproxy '*' --unix-socket /run/docker.sock -H 'Content-Type: application/json' -d @- \
+        curl -sS --fail-with-body --noproxy '*' --unix-socket /run/docker.sock -H 'Content-Type: application/json' -d @- \
             'http://localhost/containers/create?name={name}' <<'COPY'\n{copy}\nCOPY
         docker start {name}; docker rm {old}"
     );
