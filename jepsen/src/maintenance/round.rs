@@ -29,7 +29,8 @@ pub async fn play(node: &mut Node, round: &Round) -> Harness<Vec<Violation>> {
     let before = node.seen.processes.clone();
     let mut spared = before.clone();
     // These faults are about what a running agent does.
-    let agent_down = round.agent_down && !matches!(round.fault, Fault::Recreate | Fault::RestartAgent);
+    let agent_down =
+        round.agent_down && !matches!(round.fault, Fault::MissExit | Fault::Recreate | Fault::RestartAgent);
     if agent_down {
         node.note("stop the agent");
         node.hosts.stop(HOST, Daemon::Agent).await;
@@ -54,6 +55,11 @@ pub async fn play(node: &mut Node, round: &Round) -> Harness<Vec<Violation>> {
             node.note("start containerd");
             engine::start_containerd(&node.hosts).await;
             node.hosts.until(HOST, "docker images --quiet").await;
+            // Until Docker has fetched an exit, the Job's sandbox stays, which the check would call a second run.
+            for process in before.iter().filter(|process| jobs.iter().any(|job| job.name() == process.workload)) {
+                let id = &process.container;
+                node.hosts.until(HOST, &format!("ids=$(docker ps --quiet --filter id={id}) && test -z \"$ids\"")).await;
+            }
             Vec::new()
         }
         Fault::Recreate => recreate(node, round, &mut spared).await?,

@@ -5,11 +5,41 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
-use barque_process::blocking;
+use barque_process::{blocking, tick};
+use tokio::time::{Instant, sleep_until};
 
 use super::{dockerd, outage};
 use crate::engine::{Engine, message};
+
+/// Between two looks at the processes of a Pod whose containers have no event.
+const WATCH_PERIOD: Duration = Duration::from_secs(10);
+
+/// The first processes of a Pod's containers, as far as they are alive and in sight.
+pub(super) struct Watched {
+    processes: Vec<String>,
+    /// Probes end the worker's waits more often than that.
+    due: Instant,
+}
+
+impl Watched {
+    pub fn of(pids: &[(String, i64)]) -> Self {
+        let identity = |(_, pid): &(String, i64)| dockerd::identity(Path::new(&format!("/proc/{pid}"))).ok()?;
+        Self { processes: pids.iter().filter_map(identity).collect(), due: tick::after(WATCH_PERIOD) }
+    }
+
+    /// Returns once one of them has ended.
+    pub async fn exit(&mut self) {
+        loop {
+            sleep_until(self.due).await;
+            self.due = tick::after(WATCH_PERIOD);
+            if self.processes.iter().any(|process| matches!(dockerd::is_alive(process), Ok(false))) {
+                return;
+            }
+        }
+    }
+}
 
 /// Those of the containers, given with their pids, that certainly have no process. A living one costs one read.
 pub(super) async fn find(socket: String, pids: Vec<(String, i64)>) -> io::Result<Vec<String>> {

@@ -43,7 +43,7 @@ pub(super) use self::trial::Trials;
 use super::mounts::support::Support;
 use super::throttle::{Throttle, Ticket, extend_grace, is_graceful_deletion};
 use super::{create, images, pause, storage, usage};
-use crate::docker::outage;
+use crate::docker::{missed_exits, outage};
 use crate::engine::{Engine, Site, labels, message};
 use crate::network::Network;
 use crate::outbox::Outbox;
@@ -171,6 +171,8 @@ pub struct Worker {
     interruptions: Interruptions,
     /// Containers whose start this worker saw fail, through no fault of the node. Only such a failure is an attempt.
     failed_starts: BTreeSet<String>,
+    /// Docker may send no event for their exits.
+    processes: missed_exits::Watched,
     /// Paused containers, and when to unpause them.
     paused: BTreeMap<String, Timestamp>,
     /// Containers that failed their probes during a fault of the node. They are not ready, but are not restarted.
@@ -211,6 +213,7 @@ impl Worker {
             seen: Observed::default(),
             interruptions: Interruptions::default(),
             failed_starts: BTreeSet::new(),
+            processes: missed_exits::Watched::of(&[]),
             paused: BTreeMap::new(),
             pardoned: BTreeSet::new(),
             probers: BTreeMap::new(),
@@ -338,6 +341,7 @@ impl Worker {
         });
         let answer = tokio::select! {
             () = self.wake.notified() => return true,
+            () = self.processes.exit() => return true,
             () = self.turn.notified() => return false,
             changed = self.desired.changed() => {
                 // The manager never drops a sender before its worker has ended.

@@ -65,6 +65,7 @@ impl Worker {
         {
             self.find_dead(false).await;
         }
+        self.processes = missed_exits::Watched::of(&pids);
         self.find_missed_exits(pids).await;
         if self.memory.status.is_none() {
             let (desired, now) = (self.latest(), self.now());
