@@ -63,15 +63,22 @@ const ASSETS: &[(&str, &str, &str)] = &[
 
 /// Unmodified third-party files; `vendor/ORIGINS` has their versions and checksums.
 const VENDORED: &[(&str, &str, &str)] = &[
+    ("anser.js", SCRIPT, ANSER),
     ("codemirror.css", LOOKS, include_str!("../vendor/codemirror.css")),
     ("codemirror.js", SCRIPT, include_str!("../vendor/codemirror.js")),
     ("codemirror-yaml.js", SCRIPT, include_str!("../vendor/codemirror-yaml.js")),
     ("jsdiff.js", SCRIPT, include_str!("../vendor/jsdiff.js")),
+    ("uplot.css", LOOKS, include_str!("../vendor/uplot.css")),
+    ("uplot.js", SCRIPT, include_str!("../vendor/uplot.js")),
     ("xterm.css", LOOKS, include_str!("../vendor/xterm.css")),
     ("xterm.js", SCRIPT, include_str!("../vendor/xterm.js")),
     ("xterm-fit.js", SCRIPT, include_str!("../vendor/xterm-fit.js")),
     ("licenses.txt", TEXT, LICENSES),
 ];
+
+/// A CommonJS module, wrapped so that a browser can import it.
+const ANSER: &str =
+    concat!("const module = {};\n", include_str!("../vendor/anser.js"), "\nexport default module.exports;\n");
 
 /// The notices that must accompany copies of those files, and so the binary.
 const LICENSES: &str = concat!(
@@ -79,7 +86,11 @@ const LICENSES: &str = concat!(
     "\n",
     include_str!("../vendor/libjs-xterm.copyright"),
     "\n",
+    include_str!("../vendor/node-anser.copyright"),
+    "\n",
     include_str!("../vendor/node-diff.copyright"),
+    "\n",
+    include_str!("../vendor/node-uplot.copyright"),
 );
 
 /// A file below `/console/`, with its security headers. The page has the empty name.

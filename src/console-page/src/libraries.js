@@ -27,6 +27,11 @@ export async function loadCodeMirror() {
   return window.CodeMirror;
 }
 
+export async function loadUplot() {
+  await Promise.all([load("/console/uplot.css"), load("/console/uplot.js")]);
+  return window.uPlot;
+}
+
 export async function loadXterm() {
   await Promise.all([load("/console/xterm.css"), load("/console/xterm.js"), load("/console/xterm-fit.js")]);
   return { Terminal: window.Terminal, FitAddon: window.FitAddon.FitAddon };
