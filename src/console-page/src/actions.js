@@ -4,20 +4,33 @@ import { json } from "./api.js";
 import { h } from "./dom.js";
 import { apiPath } from "./kinds.js";
 
-// Resolves to whether the user agrees.
-export function confirm(title, ...details) {
+const confirmButton = (disabled) => h("button", { type: "button", id: "confirm", class: "danger", disabled }, "Confirm");
+
+function ask(title, details, agree) {
   return new Promise((resolve) => {
     const closed = () => {
       dialog.remove();
       resolve(dialog.returnValue === "yes");
     };
-    const dialog = h("dialog", { onclose: closed }, h("h2", null, `${title}?`), details,
-      h("div", { class: "actions" },
-        h("button", { type: "button", id: "cancel", onclick: () => dialog.close() }, "Cancel"),
-        h("button", { type: "button", id: "confirm", class: "danger", onclick: () => dialog.close("yes") }, "Confirm")));
+    const dialog = h("dialog", { onclose: closed, "aria-label": title }, h("h2", null, `${title}?`), details,
+      h("div", { class: "actions" }, h("button", { type: "button", id: "cancel", onclick: () => dialog.close() }, "Cancel"), agree));
+    agree.onclick = () => dialog.close("yes");
     document.body.append(dialog);
     dialog.showModal();
   });
+}
+
+// Resolves to whether the user agrees.
+export const confirm = (title, ...details) => ask(title, details, confirmButton(false));
+
+// For what destroys data: resolves to true only if the user types `name` and confirms.
+export function confirmByName(title, name, ...details) {
+  const agree = confirmButton(true);
+  const oninput = () => { agree.disabled = input.value.trim() !== name; };
+  const input = h("input", { type: "text", id: "confirm-name", autocomplete: "off", autocapitalize: "off", spellcheck: "false", oninput });
+  // A disabled button ignores the click.
+  input.addEventListener("keyup", ({ key }) => key === "Enter" && agree.click());
+  return ask(title, [details, h("p", null, h("label", null, "Type ", h("b", null, name), " to confirm: ", input))], agree);
 }
 
 // What to say about a write that was not confirmed.

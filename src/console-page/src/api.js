@@ -23,9 +23,11 @@ export function logOut() {
 }
 
 export class ApiError extends Error {
-  constructor(status, message) {
+  // `details` are those of the API's Status.
+  constructor(status, message, details) {
     super(message);
     this.status = status;
+    this.details = details;
   }
 }
 
@@ -36,12 +38,13 @@ async function checked(response) {
   if (response.status === 401) onExpired();
   // Not every error is a Status in JSON.
   const status = await response.json().catch(() => null);
-  throw new ApiError(response.status, status?.message || REASONS[response.status] || `HTTP ${response.status}`);
+  throw new ApiError(response.status, status?.message || REASONS[response.status] || `HTTP ${response.status}`, status?.details);
 }
 
 // Resolves to a successful Response whose body is still to be read.
-export async function request(path, { method = "GET", body, type = "application/json", accept = "application/json, */*;q=0.5", signal } = {}) {
-  const headers = { Authorization: `Bearer ${token}`, Accept: accept };
+// `barque console` drops the `headers` that src/console, upstream.rs does not name.
+export async function request(path, { method = "GET", body, type = "application/json", accept = "application/json, */*;q=0.5", headers: extra, signal } = {}) {
+  const headers = { ...extra, Authorization: `Bearer ${token}`, Accept: accept };
   if (body !== undefined) headers["Content-Type"] = type;
   return checked(await fetch(path, {
     method,
