@@ -19,6 +19,8 @@ use crate::{eventually, process, tools};
 const DRIVER: &str = "chromedriver";
 /// Name under which WebDriver gives an element's id.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+/// WebDriver's codes for Shift, Control and Alt.
+const MODIFIERS: [char; 3] = ['\u{e008}', '\u{e009}', '\u{e00a}'];
 
 /// Whether there is a browser with its driver.
 #[must_use]
@@ -128,6 +130,34 @@ impl Browser {
     /// Types into an element.
     pub async fn enter(&self, selector: &str, text: &str) {
         self.act(selector, "value", json!({"text": text})).await;
+    }
+
+    /// Presses keys one after another, wherever the focus is. Special keys have
+    /// WebDriver's codes, such as `\u{e007}` for Enter. Shift, Control and Alt
+    /// stay down for the rest of the text.
+    pub async fn keys(&self, text: &str) {
+        let event = |kind: &str, key: char| json!({"type": kind, "value": key});
+        let mut events = Vec::new();
+        let mut releases = Vec::new();
+        for key in text.chars() {
+            events.push(event("keyDown", key));
+            if MODIFIERS.contains(&key) {
+                releases.push(event("keyUp", key));
+            } else {
+                events.push(event("keyUp", key));
+            }
+        }
+        events.append(&mut releases);
+        let actions = json!({"actions": [{"type": "key", "id": "keyboard", "actions": events}]});
+        self.call(Method::POST, &self.path("actions"), actions).await;
+    }
+
+    /// Sets the size of the viewport, in CSS pixels. The size is emulated,
+    /// because Chromium has no window as narrow as a phone.
+    pub async fn resize(&self, width: u32, height: u32) {
+        let metrics = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        let command = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": metrics});
+        self.call(Method::POST, &self.path("goog/cdp/execute"), command).await;
     }
 
     /// Clicks on an element.
