@@ -24,7 +24,8 @@ use crate::upstream::{Master, Upstream};
 use crate::{stream, tunnel};
 
 const MAX_CONNECTIONS: usize = 512;
-const MAX_BODY_BYTES: usize = 3 << 20;
+/// What the apply route takes.
+const MAX_BODY_BYTES: usize = 6 << 20;
 /// Long enough for a backup. The page gives up on other requests much sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(10);
 /// After a failed `accept`, as when descriptors have run out.

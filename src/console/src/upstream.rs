@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use barque_admin::masters::url_of;
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::releases::TICKET_HEADER;
 use barque_admin::routes::{GetStatus, Route};
 use barque_admin::transport::TransportError;
 use barque_process::errln;
@@ -78,7 +79,7 @@ impl Upstream {
         Ok(review["status"]["userInfo"]["username"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Forwards a request. Of the browser's headers only the media types pass.
+    /// Forwards a request. Of the browser's headers only the media types, and an apply's key and ticket, pass.
     pub async fn forward(
         &self,
         master: &Master,
@@ -86,8 +87,7 @@ impl Upstream {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<reqwest::Response, TransportError> {
-        let request = request_to(master, head, [ACCEPT, CONTENT_TYPE]).body(body)?;
-        self.remote.forward(request, timeout).await
+        self.remote.forward(api_request(master, head).body(body)?, timeout).await
     }
 
     /// Forwards a WebSocket handshake, offering only `protocols`.
@@ -177,8 +177,15 @@ impl Upstream {
     }
 }
 
+/// A request that is no handshake. It names the version, because a master takes an apply with a key, but with neither
+/// a version nor a user agent, for one by a command that predates pinned images.
+fn api_request(master: &Master, head: &Parts) -> Builder {
+    let (key, ticket) = (HeaderName::from_static("idempotency-key"), HeaderName::from_static(TICKET_HEADER));
+    request_to(master, head, [ACCEPT, CONTENT_TYPE, key, ticket]).header("barque-version", env!("CARGO_PKG_VERSION"))
+}
+
 /// The browser's request, addressed to a master, with only the named headers.
-fn request_to(master: &Master, head: &Parts, headers: [HeaderName; 2]) -> Builder {
+fn request_to(master: &Master, head: &Parts, headers: impl IntoIterator<Item = HeaderName>) -> Builder {
     let target = head.uri.path_and_query().map_or("", |target| target.as_str());
     let url = format!("{}/{}", master.url, target.trim_start_matches('/'));
     let mut request = Request::builder().method(head.method.clone()).uri(url);
@@ -218,6 +225,21 @@ mod tests {
 
     fn endpoints(ip: &str) -> Value {
         json!({"subsets": [{"addresses": [{"ip": ip}], "ports": [{"port": 6443}]}]})
+    }
+
+    /// Keeps out an apply that runs twice when the page repeats it after a lost response.
+    #[test]
+    fn an_apply_keeps_its_key_and_ticket_but_no_credential() {
+        let mut request = Request::post("/barque/v1/apply");
+        for name in ["idempotency-key", "barque-ticket", "authorization", "cookie", "impersonate-user"] {
+            request = request.header(name, "value");
+        }
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        let master = Master { url: "https://10.0.0.1:6443".to_owned(), replaced: CancellationToken::new() };
+        let forwarded = api_request(&master, &head).body(()).unwrap();
+        let mut names: Vec<&str> = forwarded.headers().keys().map(HeaderName::as_str).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["barque-ticket", "barque-version", "idempotency-key"]);
     }
 
     /// Keeps out a console that forgets the last live master, because one request for the membership timed out.
