@@ -59,6 +59,10 @@ export async function request(path, { method = "GET", body, type = "application/
 
 export const json = async (path, options) => (await request(path, options)).json();
 
+// The header Warning is a list of `299 - "text"`.
+export const warningsOf = (response) =>
+  [...(response.headers.get("warning") || "").matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, text]) => text.replace(/\\(.)/g, "$1"));
+
 // Without `managedFields`, as `kubectl get -o yaml` does. An update that omits them keeps them.
 export const yamlOf = async (response) =>
   (await response.text()).replace(/^metadata:\n(?:(?: .*)?\n)*/m, (metadata) => metadata.replace(/^ {2}managedFields:\n(?: {2}[- ].*\n)*/m, ""));

@@ -2,11 +2,12 @@
 // text, so no value passes through JavaScript's numbers or another YAML dialect.
 
 import { confirm, failure, runTask } from "./actions.js";
-import { request, yamlOf } from "./api.js";
+import { request, warningsOf, yamlOf } from "./api.js";
 import { diffView, merge } from "./diff.js";
 import { h } from "./dom.js";
 import { apiPath, qualified } from "./kinds.js";
 import { loadCodeMirror } from "./libraries.js";
+import { yamlEditor } from "./yaml-editor.js";
 
 const YAML = "application/yaml";
 
@@ -16,10 +17,6 @@ const versionLine = (text) => /^metadata: *\n(?:(?:[ #].*)?\n)*? {2}(resourceVer
 function requireVersion(text, base) {
   if (versionLine(text) !== versionLine(base)) throw new Error(`Keep the line "${versionLine(base)}" in metadata: it detects conflicting changes.`);
 }
-
-// The header is a list of `299 - "text"`.
-const warningsOf = (response) =>
-  [...(response.headers.get("warning") || "").matchAll(/"((?:[^"\\]|\\.)*)"/g)].map(([, text]) => text.replace(/\\(.)/g, "$1"));
 
 class Editor {
   #path;
@@ -100,9 +97,7 @@ class Editor {
   async #load() {
     const [CodeMirror, text] = await Promise.all([loadCodeMirror(), this.#read()]);
     this.#base = text;
-    // YAML is not indented with tabs.
-    const extraKeys = { Tab: "indentMore", "Shift-Tab": "indentLess" };
-    this.#codeMirror = CodeMirror(this.#source, { value: text, mode: "yaml", lineNumbers: true, extraKeys, screenReaderLabel: "YAML" });
+    this.#codeMirror = yamlEditor(CodeMirror, this.#source, text, () => this.#buttons.review.focus());
     this.#codeMirror.on("changes", () => this.#update());
     this.#codeMirror.focus();
     this.#show("faint", "Review your changes to see what a dry run would store.");
