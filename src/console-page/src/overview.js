@@ -58,6 +58,11 @@ function numbers(state, pods) {
     tile("services", "services", [SERVICES, SLICES], "Services with endpoints", share(SERVICES, (service) => backends(service).tone !== "bad", "bad")));
 }
 
+function shownAsDown(group, nodes) {
+  const masters = (group?.masters || []).filter((master) => !master.connected).map(({ name }) => `${name} is not reachable`);
+  return nodes.list().every(isReady) ? masters : [...masters, "not all nodes are Ready"];
+}
+
 export function overview(state) {
   const nodes = state.watch(NODES);
   const pods = groupBy(state.watch(PODS).list(), (pod) => podStatus(pod, nodes).category);
@@ -68,7 +73,7 @@ export function overview(state) {
   return [
     h("h2", null, state.namespace ? `Namespace ${state.namespace}` : "Cluster", deadZones.map(([zone]) => [" ", badge(`zone ${zone} is down`, "bad")])),
     numbers(state, pods),
-    h("div", { id: "findings" }, problemPanel(state)),
+    h("div", { id: "findings" }, problemPanel(state, shownAsDown(group, nodes))),
     h("div", { class: "content" }, troubled && [
       h("h2", null, "Pods in trouble", troubled.length > SHOWN && ` (first ${SHOWN} of ${troubled.length})`),
       podTable(state, troubled.slice(0, SHOWN)),

@@ -11,11 +11,11 @@ const MAX_FINDINGS = 50;
 const MAX_APPLICATIONS = 10;
 
 // A missing or unknown severity counts as a warning.
-const rank = ({ severity }) => (severity === "critical" ? 0 : severity === "info" ? 2 : 1);
-const tone = (item) => ["bad", "warn", "faint"][rank(item)];
+export const severityRank = ({ severity }) => (severity === "critical" ? 0 : severity === "info" ? 2 : 1);
+const tone = (item) => ["bad", "warn", "faint"][severityRank(item)];
 export const severityBadge = (item) => item.severity && badge(item.severity, tone(item));
 
-const worstFirst = (findings) => [...findings].sort((a, b) => rank(a) - rank(b));
+const worstFirst = (findings) => [...findings].sort((a, b) => severityRank(a) - severityRank(b));
 const countBadge = (findings) => badge(`${findings.length} found`, tone(worstFirst(findings)[0]));
 
 // Ages end at `checkedAt`: whether a problem has lasted beyond that is not known.
@@ -32,16 +32,20 @@ export function findingList(findings, limit, checkedAt) {
 
 export const clusterStatus = (state) => state.poll(PATH, async () => ({ ...await json(PATH), checkedAt: Date.now() }), PERIOD_MS);
 
-export function problemPanel(state) {
+// `down` names what the page shows as down. The page learns of that sooner than the check does.
+export function problemPanel(state, down) {
   const status = clusterStatus(state);
+  status.reloadOn(down.join());
   if (!status.loaded) return [h("h2", null, "Problems ", badge("not checked", "faint")), unavailable(status, "Problems")];
   // Masters up to 0.3.0 send no `applications`.
   const { problems, findings = problems.map((problem) => ({ problem })), applications, summary, checkedAt } = status.value;
   const isPartial = !applications || [...findings, ...applications].some(({ code }) => code === "NotChecked");
-  const doubt = status.error || state.isStale ? "not current" : isPartial && "partly checked";
+  const isBehind = findings.length === 0 && down.length > 0;
+  const doubt = status.error || state.isStale || isBehind ? "not current" : isPartial && "partly checked";
   return [
     h("h2", null, "Problems ", findings.length > 0 ? countBadge(findings) : !doubt && badge("none", "good"), " ", doubt && badge(doubt, "warn")),
-    status.error && notice(`Last checked ${dateTime(checkedAt)}: ${status.error}`),
+    status.error ? notice(`Last checked ${dateTime(checkedAt)}: ${status.error}`)
+      : h("p", { id: "checked", class: "faint" }, `Checked ${elapsed(Date.now() - checkedAt)} ago.`, isBehind && ` That check does not report that ${down.join(" and ")}.`),
     findingList(findings, MAX_FINDINGS, checkedAt),
     applications
       ? h("p", { id: "notifications", class: !summary.notifications && "warn" }, "Notifications: ", summary.notifications || "nobody is notified; see docs/operate/notifications.md")

@@ -112,6 +112,8 @@ export class Poll {
   error = "";
   value;
   #closed = false;
+  #cause = "";
+  #wake;
 
   constructor(load, periodMs, changed, retryMs = RETRY_MS) {
     this.#run(load, periodMs, changed, retryMs);
@@ -121,8 +123,16 @@ export class Poll {
     this.#closed = true;
   }
 
+  // Loads ahead of time whenever `cause` differs from the last call's.
+  reloadOn(cause) {
+    if (cause === this.#cause) return;
+    this.#cause = cause;
+    this.#wake();
+  }
+
   async #run(load, periodMs, changed, retryMs) {
     while (!this.#closed) {
+      const woken = new Promise((wake) => { this.#wake = wake; });
       try {
         Object.assign(this, { value: await load(), loaded: true, refused: false, error: "" });
       } catch (error) {
@@ -130,7 +140,7 @@ export class Poll {
         if (this.refused) Object.assign(this, { value: undefined, loaded: false });
       }
       changed();
-      await pause(this.refused ? REFUSED_RETRY_MS : this.error ? retryMs : periodMs);
+      await Promise.race([pause(this.refused ? REFUSED_RETRY_MS : this.error ? retryMs : periodMs), woken.then(() => pause(RETRY_MS))]);
     }
   }
 }
