@@ -2,8 +2,8 @@
 
 import { button, confirm, runTask } from "./actions.js";
 import { json, mayCall } from "./api.js";
-import { badge, h, table } from "./dom.js";
-import { MAX_ROWS, notice, unavailable } from "./parts.js";
+import { MAX_ROWS, badge, h, table } from "./dom.js";
+import { notice, unavailable } from "./parts.js";
 import { clusterStatus, findingList } from "./problems.js";
 import { UNKNOWN, age, bytes } from "./units.js";
 
@@ -71,11 +71,8 @@ function masterRow({ name, error, everyMinutes, directory, bucket, newestUpload,
   return [name, everyMinutes ? `every ${everyMinutes} min` : badge("off", "warn"), ago(backups[0]?.takenAt), directory, bucket || "none", bucket && ago(newestUpload)];
 }
 
-const fileTable = (backups) => [
-  table(["Taken", "Master", "Revision", "Size", "Name"],
-    backups.slice(0, MAX_ROWS).map((backup) => [ago(backup.takenAt), backup.master, backup.revision, bytes(backup.bytes), backup.name]), "No backups."),
-  backups.length > MAX_ROWS && h("p", { class: "faint" }, `Newest ${MAX_ROWS} of ${backups.length}.`),
-];
+const fileTable = (place, backups) => table(["Taken", "Master", "Revision", "Size", "Name"],
+  backups.map((backup) => [ago(backup.takenAt), backup.master, backup.revision, bytes(backup.bytes), backup.name]), "No backups.", place);
 
 function bucketSection(state) {
   if (!state.revealed) return h("button", { type: "button", id: "reveal", onclick: () => state.set({ revealed: true }) }, "List the bucket");
@@ -84,7 +81,7 @@ function bucketSection(state) {
   if (!listing.loaded) return unavailable(listing, "The bucket");
   const { bucket } = listing.value;
   const error = listing.error || (bucket ? bucket.error : "the responding master has no bucket");
-  return error ? notice(`The bucket cannot be listed: ${error}`) : fileTable(newestFirst(bucket.backups));
+  return error ? notice(`The bucket cannot be listed: ${error}`) : fileTable("bucket", newestFirst(bucket.backups));
 }
 
 export function backupPage(state) {
@@ -101,6 +98,6 @@ export function backupPage(state) {
     table(["Master", "Schedule", "Newest backup", "Directory", "Bucket", "Newest upload"], masters.map(masterRow)),
     masters.some((master) => master.bucket) && [h("h2", null, "In the bucket"), bucketSection(state)],
     h("h2", null, "On the masters"),
-    fileTable(onMasters(backups.value)),
+    fileTable("masters", onMasters(backups.value)),
   ];
 }

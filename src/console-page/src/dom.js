@@ -31,16 +31,19 @@ function syncAttributes(old, next) {
   }
 }
 
-// The node that each wanted one becomes: the kept one, the child with its `data-key`, the child in its place, or a new one.
+// An action's name is its key, or Edit could turn into Delete under the focus.
+const keyOf = (node) => node.dataset?.key ?? node.dataset?.action;
+
+// The node that each wanted one becomes: the kept one, the child with its key, the child in its place, or a new one.
 function counterparts(parent, wanted, kept) {
   const [keyed, unkeyed] = [new Map(), []];
   for (let child = parent.firstChild; child; child = child.nextSibling) {
-    if (child.dataset?.key !== undefined) keyed.set(child.dataset.key, child);
+    if (keyOf(child) !== undefined) keyed.set(keyOf(child), child);
     else if (child.dataset?.keep === undefined) unkeyed.push(child);
   }
   let place = 0;
   return wanted.map((next) => {
-    const { keep, key } = next.dataset || {};
+    const [keep, key] = [next.dataset?.keep, keyOf(next)];
     if (keep !== undefined) return kept.get(keep);
     const old = key === undefined ? unkeyed[place++] : keyed.get(key);
     keyed.delete(key);

@@ -1,7 +1,7 @@
 // Failovers as a drawing and a table: a lane for each master, a bar where it led,
 // and red where writes stalled.
 
-import { badge, h, select, svg, table } from "./dom.js";
+import { badge, h, select, sortKey, svg, table } from "./dom.js";
 import { dateTime, duration } from "./units.js";
 
 const WIDTH = 1000;
@@ -56,7 +56,7 @@ export function stallBadge(group, minutes) {
 
 function changeTable(group) {
   const rows = [...elections(group), ...outages(group)].sort((a, b) => b.at - a.at).slice(0, SHOWN).map(({ at, text, term, gapMs }) => [
-    dateTime(at), text, term,
+    sortKey(at, dateTime(at)), text, term,
     Number.isFinite(gapMs) ? h("span", { class: "bad" }, duration(gapMs)) : h("span", { class: "faint" }, "not measured"),
   ]);
   return table(["Time", "What happened", "Term", "Writes stalled for"], rows, "No change has been seen.");
@@ -65,7 +65,7 @@ function changeTable(group) {
 export function failovers(state, group) {
   return [
     h("h2", null, `Failovers as seen by ${group.answeredBy} `, select("span", "Time span", SPANS, state.minutes, (minutes) => state.set({ minutes }))),
-    chart(group, state.minutes),
+    h("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Failovers" }, chart(group, state.minutes)),
     h("div", { id: "changes" }, changeTable(group)),
   ];
 }

@@ -2,16 +2,18 @@
 
 import { button } from "./actions.js";
 import { json, may, request, yamlOf } from "./api.js";
-import { badge, h, table } from "./dom.js";
+import { deleteButton } from "./deletion.js";
+import { badge, h, sortKey, table } from "./dom.js";
 import { edit } from "./editor.js";
-import { EVENTS, NODES, PODS, apiPath, pagePath, qualified } from "./kinds.js";
+import { EVENTS, NODES, PODS, apiPath, pagePath, qualified, resourceName } from "./kinds.js";
 import { podStatus } from "./status.js";
 import { terminationLines } from "./terminations.js";
 import { age, bytes, cores, quantity } from "./units.js";
 
-export const MAX_ROWS = 500;
 const USAGE_PERIOD_MS = 10_000;
 const YAML_PERIOD_MS = 3_000;
+// A Pod has a Delete button on its own page, and a node is drained instead.
+const WITHOUT_DELETE = ["pods", "nodes"];
 
 export const link = (kind, metadata) => metadata.name && h("a", { href: pagePath(kind, metadata) }, metadata.name);
 export const byName = (a, b) => qualified(a.metadata).localeCompare(qualified(b.metadata));
@@ -26,15 +28,15 @@ export function unavailable(source, what) {
   return source.error ? notice(`${what} cannot be shown: ${source.error}`) : h("p", { class: "faint" }, "Loading…");
 }
 
-// A filter box above what `show` makes of the matching items.
+// A filter box above what `show` makes of all matching items.
 export function filtered(state, items, textOf, show) {
   const words = state.filter.toLowerCase().split(/\s+/).filter(Boolean);
   const found = items.filter((item) => words.every((word) => textOf(item).toLowerCase().includes(word)));
   return [
     h("div", { class: "filter" },
       h("input", { type: "search", placeholder: "Filter by words", "aria-label": "Filter", value: state.filter, oninput: (event) => state.set({ filter: event.target.value }) }),
-      h("span", { class: "faint" }, found.length > MAX_ROWS ? `first ${MAX_ROWS} of ${found.length}` : found.length)),
-    show(found.slice(0, MAX_ROWS)),
+      h("span", { class: "faint" }, found.length)),
+    show(found),
   ];
 }
 
@@ -50,19 +52,19 @@ export function usageOf(state, kind) {
   };
 }
 
+// Elements are made only for the rows that the table shows.
+const linkCell = (kind, metadata) => sortKey(metadata.name, () => link(kind, metadata));
+
 export function podTable(state, pods) {
   const [nodes, usage] = [state.watch(NODES), usageOf(state, PODS)];
-  const rows = pods.sort(byName).slice(0, MAX_ROWS).map((pod) => {
+  const rows = pods.sort(byName).map((pod) => {
     const status = podStatus(pod, nodes);
     const { cpu, memory } = status.isOutdated ? {} : usage(pod);
-    const ends = terminationLines(pod).map((line) => h("div", { class: "termination prose faint" }, line));
-    return [pod.metadata.namespace, link(PODS, pod.metadata), [statusBadge(status), ends], status.ready, status.restarts,
-      cores(cpu), bytes(memory), link(NODES, { name: pod.spec.nodeName }), created(pod)];
+    const ends = () => terminationLines(pod).map((line) => h("div", { class: "termination prose faint" }, line));
+    return [pod.metadata.namespace, linkCell(PODS, pod.metadata), sortKey(status.text, () => [statusBadge(status), ends()]), status.ready, status.restarts,
+      sortKey(cpu, () => cores(cpu)), sortKey(memory, () => bytes(memory)), linkCell(NODES, { name: pod.spec.nodeName }), created(pod)];
   });
-  return unavailable(state.watch(PODS), "Pods") || [
-    table(["Namespace", "Name", "Status", "Ready", "Restarts", "CPU", "Memory", "Node", "Age"], rows, "No Pods."),
-    pods.length > MAX_ROWS && h("p", { class: "faint" }, `First ${MAX_ROWS} of ${pods.length}.`),
-  ];
+  return unavailable(state.watch(PODS), "Pods") || table(["Namespace", "Name", "Status", "Ready", "Restarts", "CPU", "Memory", "Node", "Age"], rows, "No Pods.");
 }
 
 const eventTime = (event) => event.lastTimestamp || event.series?.lastObservedTime || event.eventTime || event.metadata.creationTimestamp;
@@ -74,21 +76,24 @@ export const latestEvents = (state, wanted = () => true) =>
 export function eventTable(state, events) {
   return unavailable(state.watch(EVENTS), "Events") || table(["Last seen", "Type", "Reason", "Object", "Message"], events.map((event) => {
     const count = event.count || event.series?.count;
-    return [age(eventTime(event)) + (count > 1 ? ` (×${count})` : ""), badge(event.type || "Normal", event.type === "Warning" ? "warn" : "faint"),
+    const type = event.type || "Normal";
+    return [age(eventTime(event)) + (count > 1 ? ` (×${count})` : ""), sortKey(type, () => badge(type, type === "Warning" ? "warn" : "faint")),
       event.reason, eventSubject(event), event.message];
   }), "No events.");
 }
 
 export function yamlSection(state, kind, metadata) {
   const heading = h("h2", null, "YAML");
+  const remove = () => !WITHOUT_DELETE.includes(resourceName(kind)) && deleteButton(state, kind, metadata);
   if (kind.plural === "secrets" && !state.revealed) {
-    return [heading, h("button", { type: "button", id: "reveal", onclick: () => state.set({ revealed: true }) }, "Reveal the Secret")];
+    return [heading, h("div", { class: "actions" }, h("button", { type: "button", id: "reveal", onclick: () => state.set({ revealed: true }) }, "Reveal the Secret"), remove())];
   }
   const path = `${apiPath(kind, metadata)}?resourceVersion=0`;
   const yaml = state.poll(path, async () => yamlOf(await request(path, { accept: "application/yaml" })), YAML_PERIOD_MS);
   const mayEdit = yaml.loaded && !kind.isReadOnly && may("update", kind, metadata);
-  const actions = h("div", { class: "actions" }, mayEdit && button(state, "Edit", () => edit(state, kind, metadata)));
-  return [heading, actions, unavailable(yaml, "The object") || [h("pre", { class: "object", id: "yaml" }, yaml.value), yaml.error && notice(`Not current: ${yaml.error}`)]];
+  const actions = h("div", { class: "actions" }, mayEdit && button(state, "Edit", () => edit(state, kind, metadata)), yaml.loaded && remove());
+  const text = h("pre", { class: "object", id: "yaml", tabindex: 0, role: "group", "aria-label": "YAML" }, yaml.value);
+  return [heading, actions, unavailable(yaml, "The object") || [text, yaml.error && notice(`Not current: ${yaml.error}`)]];
 }
 
 export function eventSection(state, kind, metadata) {

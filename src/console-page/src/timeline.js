@@ -1,10 +1,10 @@
 // What the cluster has recorded, as `barque cluster timeline` lists it.
 
 import { json } from "./api.js";
-import { h, select, table } from "./dom.js";
+import { h, select, sortKey, table } from "./dom.js";
 import { failovers } from "./failovers.js";
 import { filtered, notice, unavailable } from "./parts.js";
-import { severityBadge } from "./problems.js";
+import { severityBadge, severityRank } from "./problems.js";
 import { dateTime, elapsed } from "./units.js";
 
 const PATH = "/barque/v1/cluster/timeline";
@@ -28,14 +28,15 @@ async function load(hours, until) {
 }
 
 const row = ({ time, kind, severity, text, seconds, open }) => [
-  h("time", { title: time }, dateTime(time)), severityBadge({ severity }), kind, h("div", { class: "prose" }, text),
-  open ? h("span", { class: "warn" }, "open") : Number.isFinite(seconds) && h("time", { class: kind === "outage" && "bad" }, elapsed(seconds * 1_000)),
+  sortKey(Date.parse(time), () => h("time", { title: time }, dateTime(time))),
+  sortKey(severityRank({ severity }), () => severityBadge({ severity })), kind, sortKey(text, () => h("div", { class: "prose" }, text)),
+  open ? h("span", { class: "warn" }, "open") : Number.isFinite(seconds) && sortKey(seconds, () => h("time", { class: kind === "outage" && "bad" }, elapsed(seconds * 1_000))),
 ];
 
 function entryTable(state, { entries, start, end }) {
   const wanted = entries.filter(({ kind }) => !state.entryKind || kind === state.entryKind);
   return filtered(state, wanted, ({ severity, kind, text }) => `${severity} ${kind} ${text}`, (shown) => [
-    h("p", { class: "faint" }, `From ${dateTime(start)} to ${dateTime(end)}, local time, newest first.`),
+    h("p", { class: "faint" }, `From ${dateTime(start)} to ${dateTime(end)}, local time, newest first by default.`),
     table(["Time", "Severity", "Kind", "What happened", "Lasted"], shown.map(row), entries.length > 0 ? "No entry matches." : "No entries."),
   ]);
 }
