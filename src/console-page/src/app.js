@@ -2,9 +2,10 @@
 
 import { taskList } from "./actions.js";
 import { isLocal, json, logIn, logOut } from "./api.js";
-import { h, sync } from "./dom.js";
+import { forgetOrders, h, sync } from "./dom.js";
 import { NAMESPACES } from "./kinds.js";
 import { notice } from "./parts.js";
+import { Search } from "./search.js";
 import { acceptLink, forgetKey, saveNamespace, savedKey, savedNamespace } from "./session.js";
 import { State } from "./state.js";
 import { view } from "./views.js";
@@ -18,6 +19,7 @@ const show = (id, ...content) => sync(element(id), h("div", null, content).child
 
 let state = null;
 let isDrawPending = false;
+const search = new Search(openHit);
 
 // Draws once for all changes that come together.
 function draw() {
@@ -49,6 +51,27 @@ function showNamespaces() {
   if (element("namespace").value !== state.namespace) element("namespace").value = state.namespace;
 }
 
+function selectNamespace(namespace) {
+  state.selectNamespace(namespace);
+  saveNamespace(namespace);
+  search.reset(state);
+}
+
+// Views watch the selected namespace only.
+function openHit(address, namespace) {
+  if (namespace && state.namespace && namespace !== state.namespace) selectNamespace(namespace);
+  location.hash = address;
+}
+
+function markTab(section) {
+  for (const link of element("tabs").children) {
+    const isCurrent = link.getAttribute("href") === `#/${section}`;
+    // On a phone the tabs scroll.
+    if (isCurrent && !link.ariaCurrent) element("tabs").scrollLeft = link.offsetLeft - (element("tabs").clientWidth - link.offsetWidth) / 2;
+    link.ariaCurrent = isCurrent ? "page" : null;
+  }
+}
+
 function render() {
   const path = location.hash.replace(/^#\/?/, "").split("/");
   const problem = state.problem();
@@ -57,7 +80,7 @@ function render() {
   showNamespaces();
   show("user", state.poll("user", userName, USER_PERIOD_MS).value);
   show("tasks", taskList(state));
-  for (const link of element("tabs").children) link.classList.toggle("current", link.getAttribute("href") === `#/${path[0]}`);
+  markTab(path[0]);
   try {
     show("main", view(state, path.map(decodeURIComponent)));
   } catch (error) {
@@ -71,6 +94,7 @@ function render() {
 function replaceState(next) {
   state?.close();
   state = next;
+  search.reset(next);
   element("tabs").hidden = element("session").hidden = !next;
   // An editor stays, or an expired token would cost the user's text.
   document.querySelector("dialog:not(.editor)")?.close();
@@ -106,16 +130,22 @@ element("logout").addEventListener("click", () => {
   leave();
 });
 element("namespace").addEventListener("change", ({ target }) => {
-  state.selectNamespace(target.value === OTHER_NAMESPACE ? (window.prompt("Namespace") || "").trim() : target.value);
-  saveNamespace(state.namespace);
+  selectNamespace(target.value === OTHER_NAMESPACE ? (window.prompt("Namespace") || "").trim() : target.value);
+});
+// Following the link would change the hash, which is the route.
+element("skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  element("main").focus({ preventScroll: true });
 });
 window.addEventListener("hashchange", () => {
   if (acceptLink()) enter(savedKey());
   if (!state) return;
   saveNamespace(state.namespace);
   Object.assign(state, { filter: "", until: "", entryKind: "", revealed: false });
+  forgetOrders();
   show("main");
   window.scrollTo(0, 0);
+  element("main").focus({ preventScroll: true });
   render();
 });
 window.addEventListener("beforeunload", (event) => {

@@ -32,5 +32,8 @@ export function apiPath({ group, version, plural, namespaced }, { namespace, nam
 }
 
 export const resourceName = ({ group, plural }) => (group ? `${plural}.${group}` : plural);
+// The page's own definition of a discovered kind, which may have a view of its own.
+export const knownKind = (kind) =>
+  [NAMESPACES, NODES, PODS, EVENTS, SERVICES, INGRESSES, ...WORKLOADS].find((known) => resourceName(known) === resourceName(kind)) || kind;
 export const pagePath = (kind, { namespace, name } = {}) => `#/${join(kind.page || ["resources", resourceName(kind)], namespace, name)}`;
 export const qualified = ({ namespace, name }) => (namespace ? `${namespace}/${name}` : name);

@@ -86,11 +86,23 @@ function run(terminal, path, signal, opened) {
   });
 }
 
+// A shell needs Tab for itself, so Tab moves the focus only right after Escape, or once the shell has ended.
+function allowLeaving(terminal, hasEnded) {
+  let previous;
+  terminal.attachCustomKeyEventHandler(({ type, key }) => {
+    if (type !== "keydown" || key === "Shift") return true;
+    const leaves = key === "Tab" && (previous === "Escape" || hasEnded());
+    previous = key;
+    return !leaves;
+  });
+}
+
 // The terminal stays after its shell has ended, so that the output can be read.
 export function shellPanel(pod, containers) {
   const choice = h("select", { "aria-label": "Container for the shell" }, containers.map(({ name }) => h("option", { value: name }, name)));
   const toggle = h("button", { type: "button", id: "shell-toggle", onclick: () => (session ? session.abort() : open()) }, "Open shell");
   const status = h("span", { id: "shell-status", role: "status" });
+  const hint = h("span", { class: "faint", hidden: true }, "To leave the terminal, press Escape, then Tab.");
   const screen = h("div", { id: "terminal", hidden: true });
   let session;
   let terminal;
@@ -103,6 +115,7 @@ export function shellPanel(pod, containers) {
     choice.disabled = Boolean(next);
     toggle.textContent = next ? "Close shell" : "Open shell";
     status.textContent = text;
+    hint.hidden = !next;
     screen.toggleAttribute("data-unsaved", Boolean(next));
   }
   async function connect(signal) {
@@ -110,6 +123,7 @@ export function shellPanel(pod, containers) {
     if (signal.aborted) return "Closed.";
     terminal?.dispose();
     terminal = new Terminal({ fontFamily: "ui-monospace, 'DejaVu Sans Mono', monospace", fontSize: 13, scrollback: SCROLLBACK_LINES, theme: { background: "#0d1217" } });
+    allowLeaving(terminal, () => !session);
     fit = new FitAddon();
     terminal.loadAddon(fit);
     screen.hidden = false;
@@ -129,5 +143,5 @@ export function shellPanel(pod, containers) {
     observer.disconnect();
     terminal?.dispose();
   }
-  return Object.assign(h("div", null, h("div", { class: "filter" }, h("label", null, "Container ", choice), toggle, status), screen), { close });
+  return Object.assign(h("div", null, h("div", { class: "filter" }, h("label", null, "Container ", choice), toggle, status, hint), screen), { close });
 }

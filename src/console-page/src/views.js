@@ -2,6 +2,7 @@
 
 import { backupPage } from "./backups.js";
 import { claimList } from "./claims.js";
+import { applyPage } from "./manifests.js";
 import { nodeList, nodePage } from "./nodes.js";
 import { overview } from "./overview.js";
 import { eventSubject, eventTable, filtered, latestEvents } from "./parts.js";
@@ -27,6 +28,7 @@ export function view(state, [section, ...rest]) {
     case "claims": return claimList(state);
     case "events": return eventList(state);
     case "backups": return backupPage(state);
+    case "apply": return applyPage(state);
     // kubectl's columns would show the Pods of a dead node as running.
     case "resources": return rest.join("/") === "pods" ? podList(state) : resourceView(state, ...rest);
     default: return overview(state);
