@@ -35,6 +35,7 @@ pub mod survival;
 pub mod timeline;
 pub mod token;
 pub mod transport;
+pub mod usage;
 pub mod user_kubeconfig;
 pub mod volume_backups;
 pub mod volume_copies;

@@ -21,6 +21,7 @@ use crate::ports::{PortCheck, PortReport};
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
 use crate::timeline::Timeline;
+use crate::usage::UsageHistory;
 use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
 use crate::volume_copies::{VolumeCopy, VolumeCopyList};
 use crate::volumes::{Adoption, CephImageList, CheckMove, ImportPlace, ImportPlan, ImportProgress, VolumeList};
@@ -262,6 +263,15 @@ routes! {
     /// What a tag stands for now. It pulls nothing, so dry runs use it too.
     #[non_exhaustive]
     ResolveTag { namespace: String } body: TagQuery = POST "/images/resolve" => 200 Resolution, Authenticated, Always;
+
+    /// A node's last hour of CPU and memory use, as this master has sampled it. As for the next, the handler
+    /// authorizes by the metrics API, and no quorum is needed.
+    #[non_exhaustive]
+    GetNodeUsage { name: String } = GET "/usage/nodes/{name}" => 200 UsageHistory, Authenticated, Always;
+    /// The same for a Deployment, StatefulSet, DaemonSet or Job.
+    #[non_exhaustive]
+    GetWorkloadUsage { namespace: String, uid: String } =
+        GET "/usage/workloads/{namespace}/{uid}" => 200 UsageHistory, Authenticated, Always;
 
     /// The versions of the cluster's settings, redacted. Like the next two, it needs no quorum.
     #[non_exhaustive]

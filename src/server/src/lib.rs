@@ -15,6 +15,7 @@ mod reload;
 mod server;
 mod tokens;
 mod usage;
+mod usage_history;
 mod witness;
 
 pub use barque_apiserver::pipeline::releases::references;

@@ -61,6 +61,7 @@ use crate::otlp;
 use crate::reload;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
+use crate::usage_history::UsageRecorder;
 use crate::witness;
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
@@ -214,8 +215,8 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let port =
         cluster_port::serve(cluster, peer_tls, routes, view, raft.handle().clone(), node_grace, cluster_token.clone());
     let mut cluster_port = for_agents.spawn(port);
-    let usage = UsageMetrics::new(store.clone(), agents.usage(), certificates.clone());
-    pipeline.take_measurements_from(Arc::new(usage));
+    let usage = Arc::new(UsageMetrics::new(store.clone(), agents.usage(), certificates.clone()));
+    pipeline.take_measurements_from(usage.clone());
     form(&store, &config).await?;
     let api_listener = if standby::is_needed(&store, settings) {
         // Clients are refused at once, and go to another master.
@@ -354,6 +355,9 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     shipping.register(&mut router);
     copies.register(&mut router);
     router.route(&timeline, TimelineService::report);
+    let usage_recorder = UsageRecorder::new(Arc::clone(&pipeline));
+    usage_recorder.register(&mut router);
+    tokio::spawn(token.clone().run_until_cancelled_owned(usage_recorder.run(store.clone(), usage)));
     ChallengePaths::new(Arc::new(store.clone()), config.acme.directory_url().is_some()).register(&mut router);
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
     router.route(&Arc::new(LeadershipPage::new(store.clone(), readiness)), LeadershipPage::report);

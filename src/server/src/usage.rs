@@ -47,7 +47,8 @@ impl UsageMetrics {
         Self { store, own, certificates, kept: Mutex::default() }
     }
 
-    async fn figures(&self) -> Result<Figures, StatusError> {
+    /// The latest report of each node, which may be two minutes old.
+    pub async fn figures(&self) -> Result<Figures, StatusError> {
         if self.store.leadership().borrow().established {
             return Ok(Arc::new(self.own.all()));
         }
