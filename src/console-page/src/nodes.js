@@ -2,6 +2,7 @@
 
 import { act, button } from "./actions.js";
 import { may } from "./api.js";
+import { nodeCharts } from "./charts.js";
 import { badge, h, table } from "./dom.js";
 import { cordon, drain } from "./drain.js";
 import { NODES, PODS } from "./kinds.js";
@@ -54,6 +55,8 @@ export function nodeList(state) {
 export const nodePage = (state, name) => objectPage(state, NODES, { name }, (node) => [
   badges(node),
   actions(state, node),
+  h("h2", null, "CPU and memory"),
+  nodeCharts(state, node),
   h("h2", null, state.namespace ? `Pods in ${state.namespace}` : "Pods"),
   podTable(state, state.watch(PODS).list().filter((pod) => pod.spec.nodeName === name)),
   h("h2", null, "Conditions"),

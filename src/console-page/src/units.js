@@ -51,6 +51,12 @@ export function dateTime(time) {
   return Number.isNaN(date.getTime()) ? UNKNOWN : DATE_TIME.format(date);
 }
 
+const MINUTES = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+const SECONDS = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+
+// The time of day, in the browser's time zone.
+export const clockTime = (time, { hasSeconds = false } = {}) => (hasSeconds ? SECONDS : MINUTES).format(time);
+
 // How long ago, as kubectl says it.
 export function age(time) {
   const seconds = Math.max(0, Math.floor((Date.now() - new Date(time).getTime()) / 1000));
