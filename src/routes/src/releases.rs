@@ -1,7 +1,9 @@
 //! The routes of atomic applies and releases, and their responses.
 #![allow(missing_docs, reason = "docs/reference/admin-api.md describes the fields")]
 
-use serde::Deserialize;
+pub mod status;
+
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::Pairs;
@@ -22,6 +24,10 @@ crate::routes! {
     /// One revision, with the present state of its workloads.
     GetRevision { namespace: String, name: String, revision: u64 } =
         GET "/releases/{namespace}/{name}" if "revision" => 200 Revision, PerObject, Always;
+    /// What `barque ps` prints. Masters up to 0.5.0 lack it.
+    #[non_exhaustive]
+    GetReleaseStatus { namespace: String, name: String } =
+        GET "/releases/{namespace}/{name}/status" => 200 status::Status, PerObject, Always;
     /// Undoes the revisions after `to`, provided that `revision` still is the newest.
     RollBack { namespace: String, name: String, revision: u64, to: u64, dry_run: Option<String> } =
         POST "/releases/{namespace}/{name}/rollback" => 200 Applied, PerObject, WithKey;
@@ -70,7 +76,7 @@ pub struct Policy {
     pub stable_seconds: u64,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Workload {
     pub name: String,
     pub state: String,

@@ -21,6 +21,7 @@ async fn a_bad_release_is_undone() {
     suite.case("probes", probes(&cluster)).await;
     suite.case("early configuration", early_configuration(&cluster)).await;
     suite.case("failure output", failure_output(&cluster)).await;
+    suite.case("status rights", status_rights(&cluster)).await;
     suite.case("failover", failover(&cluster, namespace)).await;
     suite.case("verdicts", verdicts(&cluster.client_of(&cluster.leader().await), namespace)).await;
     suite.case("serving", serving(&cluster.client_of(&cluster.leader().await), namespace)).await;
@@ -200,6 +201,36 @@ async fn early_configuration(cluster: &Cluster) {
     apply("good", "3").await;
     barque(cluster, namespace, "rollback app --to 1", &[]).await.ok();
     assert_values("good").await;
+}
+
+/// Keeps out a status that tells a user of objects that the user may not read, or that needs a right to its URL.
+async fn status_rights(cluster: &Cluster) {
+    let (client, namespace) = (&cluster.client_of(&cluster.leader().await), &cluster.namespace("status").await);
+    barque(cluster, namespace, "apply --release app", &[deployment("web", 1, "")]).await.ok();
+    let path = format!("/barque/v1/releases/{namespace}/app/status");
+    expect(client, &path, "/workloads/0/live/ready", json!(1)).await;
+
+    // Each right adds to the earlier ones.
+    for (group, resource, verb, code, expected) in [
+        ("", "configmaps", "get", 404, "has no release app that you may read"),
+        ("apps", "deployments", "get", 403, "cannot list resource"),
+        ("", "pods", "list", 200, "deployment/web"),
+    ] {
+        let rules = json!({"rules": [{"apiGroups": [group], "resources": [resource], "verbs": [verb]}]});
+        let binding = json!({
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": resource},
+            "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "guest"}],
+        });
+        let rights = [
+            object("rbac.authorization.k8s.io/v1/Role", resource, rules),
+            object("rbac.authorization.k8s.io/v1/RoleBinding", resource, binding),
+        ];
+        send(client, &format!("status-{resource}"), namespace, &rights).await;
+        let asked = client.request(Method::GET, &path).header("impersonate-user", "guest");
+        let shown = asked.send().await.unwrap().expect(code).text();
+        assert!(shown.contains(expected), "{shown}");
+        assert_eq!(shown.contains("web-"), code == 200, "{shown}");
+    }
 }
 
 /// Keeps out a failure that says only "exit code 1", and a log that whoever may list Pods can read.

@@ -7,7 +7,7 @@
 use axum::body::Body;
 use barque_api::failure_output::FailureOutput;
 use barque_api::{Reason, StatusError};
-use barque_routes::releases::TICKET_NAME;
+use barque_routes::releases::{TICKET_NAME, Workload};
 use barque_store::Snapshot;
 use http::Response;
 use serde_json::{Value, json};
@@ -116,7 +116,7 @@ impl Api {
 
     /// A revision without objects, such as the rollback of a first one, must not be public: the
     /// revision before it decides.
-    async fn may_see(&self, user: &User, release: &Release, earlier: &[Release]) -> bool {
+    pub(super) async fn may_see(&self, user: &User, release: &Release, earlier: &[Release]) -> bool {
         if release.user.name == user.name {
             return true;
         }
@@ -143,7 +143,7 @@ fn summary(release: &Release) -> Value {
 
 /// The present state of a revision's workloads, and of the other objects that keep it from being healthy.
 /// Empty once another revision has replaced it, because their state then says nothing about this one.
-fn workloads(pipeline: &Pipeline, snapshot: &Snapshot, release: &Release) -> Vec<Value> {
+pub(super) fn workloads(pipeline: &Pipeline, snapshot: &Snapshot, release: &Release) -> Vec<Workload> {
     let next = Release { revision: release.revision + 1, ..release.clone() };
     if snapshot.get(&next.key()).is_some() {
         return Vec::new();
@@ -155,7 +155,7 @@ fn workloads(pipeline: &Pipeline, snapshot: &Snapshot, release: &Release) -> Vec
             Some(Health::Failed(message)) => ("Failed", message),
             None => ("Deleted", String::new()),
         };
-        json!({"name": name, "state": state, "message": message})
+        Workload { name: name.to_owned(), state: state.to_owned(), message }
     };
     let now = pipeline.world().now().as_second();
     let state = |member: &Member| {

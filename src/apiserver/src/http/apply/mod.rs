@@ -9,6 +9,7 @@ mod history;
 mod hooks;
 mod options;
 mod rollback;
+mod status;
 
 use std::sync::Arc;
 
@@ -19,7 +20,9 @@ use barque_api::schema::{Faults, Limits};
 use barque_api::status::Cause;
 use barque_api::yaml::decode_yaml_documents_within;
 use barque_api::{Reason, StatusError};
-use barque_routes::releases::{self, Apply, GetHooks, ListReleases, ListRevisions, Remove, ReportHooks, RollBack};
+use barque_routes::releases::{
+    self, Apply, GetHooks, GetReleaseStatus, ListReleases, ListRevisions, Remove, ReportHooks, RollBack,
+};
 use barque_routes::{Right, Route as _, Spec};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
@@ -88,6 +91,10 @@ impl Api {
         if let Some(parameters) = matches(Remove::SPEC) {
             let Remove { namespace, name, .. } = Remove::decode(&parameters, &call.body)?;
             return self.remove(call, caller, &namespace, &name).await;
+        }
+        if let Some(parameters) = matches(GetReleaseStatus::SPEC) {
+            let route = GetReleaseStatus::decode(&parameters, &call.body)?;
+            return self.release_status(call, caller, route).await;
         }
         if let Some(parameters) = matches(GetHooks::SPEC) {
             let route = GetHooks::decode(&[parameters, call.query.pairs()].concat(), &call.body)?;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use barque_admin::call::Options;
 use barque_admin::remote::Remote;
+use barque_admin::routes::releases::status::{Skipped, bindings};
+use barque_api::validation::Fields as _;
 use barque_teams::rights::{GROUP, Right, VERB};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -12,7 +14,6 @@ use serde_json::{Value, json};
 use super::error::ApplyError;
 use crate::cmd::image::ship::defaults;
 use crate::cmd::release::cluster::Cluster;
-use crate::cmd::release::loopback::{Skipped, bindings};
 use crate::cmd::release::poll::Poll;
 
 /// For the nodes to get a Service, and to report on it.
@@ -22,7 +23,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn warn_of_skipped(cluster: &Cluster, objects: &[Value]) {
     let mut poll = Poll::new(REPORT_TIMEOUT);
     while objects.iter().any(|object| bindings(object).next().is_some()) && poll.again().await {
-        let Ok(skipped) = Skipped::read(&cluster.remote).await else { return };
+        let Ok(nodes) = cluster.remote.json(Method::GET, "/api/v1/nodes", None).await else { return };
+        let skipped = Skipped::of(nodes.list("items"));
         let notes: Vec<String> = objects.iter().flat_map(|object| skipped.notes(object)).collect();
         if !notes.is_empty() {
             return notes.iter().for_each(|note| cluster.note(format!("Warning: {note}.")));

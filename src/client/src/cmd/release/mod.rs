@@ -7,7 +7,6 @@ pub mod exec;
 pub mod history;
 pub mod hooks;
 pub mod logs;
-pub mod loopback;
 mod objects;
 mod one_off;
 pub mod poll;

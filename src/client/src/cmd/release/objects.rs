@@ -3,18 +3,16 @@
 use std::collections::BTreeSet;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::releases::status::{WORKLOADS, reported};
+pub use barque_admin::routes::releases::status::{selects, title};
 use barque_admin::routes::releases::{GetRevision, Member, Revision, Workload};
-use barque_api::manifest::describe;
-use barque_api::selector::LabelSelector;
 use clap::Args;
 use reqwest::Method;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::api::{self, dns_label};
 use super::error::ReleaseError;
 use crate::cmd::current_project::ComposeFiles;
-
-const WORKLOADS: [&str; 4] = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "jobs.batch"];
 
 /// Which release.
 #[derive(Debug, Args)]
@@ -40,7 +38,7 @@ pub struct Scope {
 pub struct Release {
     pub remote: Remote,
     pub head: Revision,
-    members: Vec<Member>,
+    pub members: Vec<Member>,
 }
 
 /// A text in an object; empty if there is none.
@@ -53,19 +51,8 @@ pub fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-/// As kubectl accepts it: `deployment/web`.
-pub fn title(object: &Value) -> String {
-    format!("{}/{}", text(object, "/kind").to_lowercase(), text(object, "/metadata/name"))
-}
-
 pub fn pod_path(pod: &Value) -> String {
     format!("/api/v1/namespaces/{}/pods/{}", text(pod, "/metadata/namespace"), text(pod, "/metadata/name"))
-}
-
-pub fn selects(workload: &Value, pod: &Value) -> bool {
-    let (selector, none) = (LabelSelector::from_json(&workload["spec"]["selector"]), Map::new());
-    workload["metadata"]["namespace"] == pod["metadata"]["namespace"]
-        && selector.is_ok_and(|it| it.matches(pod["metadata"]["labels"].as_object().unwrap_or(&none)))
 }
 
 impl Release {
@@ -108,8 +95,7 @@ impl Release {
 
     /// What the masters say of a workload; nothing if it is no longer in the files.
     pub fn health(&self, workload: &Value) -> Option<&Workload> {
-        let name = describe(text(workload, "/apiVersion"), text(workload, "/kind"), text(workload, "/metadata/name"));
-        self.head.workloads.iter().find(|it| it.name == name)
+        reported(&self.head.workloads, workload)
     }
 
     /// Its objects of some resources. One that has been deleted is `Err`, with its name.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
+use barque_admin::routes::releases::status::restart_obstacle;
 use barque_api::world::World;
 use barque_process::errors::chain;
 use barque_process::{errln, outln};
@@ -57,20 +58,6 @@ pub enum RestartError {
     TimedOut { namespace: String, name: String },
 }
 
-/// Why a new template would start no rollout, or none whose health the masters report.
-fn obstacle(release: &Release, workload: &Value) -> Option<&'static str> {
-    let spec = &workload["spec"];
-    let is_unknown = release.health(workload).is_none_or(|it| it.state == "Deleted");
-    let cases = [
-        (workload["kind"] == "Job", "is a Job, which `barque run` runs again"),
-        (spec["paused"] == true, "is paused"),
-        (spec["replicas"] == 0, "has no replicas"),
-        (spec["updateStrategy"]["type"] == "OnDelete", "has the strategy OnDelete"),
-        (is_unknown, "is not of the newest revision"),
-    ];
-    cases.into_iter().find_map(|(applies, why)| applies.then_some(why))
-}
-
 /// A line for each workload that is not healthy yet.
 fn pending(release: &Release, workloads: &[Value]) -> Result<Vec<String>, RestartError> {
     let mut lines = Vec::new();
@@ -91,7 +78,7 @@ pub async fn run(args: RestartArgs) -> Result<(), RestartError> {
     let release = Release::find(&args.scope, args.release.as_deref()).await?;
     let mut workloads = Vec::new();
     for workload in release.workloads(&args.services).await? {
-        match obstacle(&release, &workload) {
+        match restart_obstacle(&release.head.workloads, &workload) {
             None => workloads.push(workload),
             Some(why) if args.services.is_empty() => errln!("Skipped: {} {why}.", title(&workload)),
             Some(why) => return Err(RestartError::Refused { workload: title(&workload), why }),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use barque_admin::routes::releases::status::bindings;
 use barque_api::validation::Fields as _;
 use barque_compose::Origin;
 use serde_json::Value;
@@ -13,7 +14,6 @@ use crate::cmd::apply::data::{Data, name};
 use crate::cmd::docker::engine::Container;
 use crate::cmd::docker::{Mount, describe};
 use crate::cmd::output::bytes;
-use crate::cmd::release::loopback::bindings;
 use crate::cmd::volume::import::Source;
 
 pub struct Plan<'a> {

@@ -1,12 +1,11 @@
 //! The ports that a Service asks for at `localhost`, and the nodes on which something else has them.
 
-use barque_admin::remote::{Remote, RemoteError};
 use barque_api::machine::PORTS_SKIPPED;
 use barque_api::published::{Binding, LOOPBACK_PORTS, loopback_ports, skipped_entry};
 use barque_api::validation::Fields as _;
-use reqwest::Method;
 use serde_json::Value;
 
+/// The ports that a Service asks for at `localhost`.
 pub fn bindings(service: &Value) -> impl Iterator<Item = Binding> {
     loopback_ports(service["metadata"]["annotations"].text(LOOPBACK_PORTS))
 }
@@ -16,15 +15,8 @@ pub fn bindings(service: &Value) -> impl Iterator<Item = Binding> {
 pub struct Skipped(Vec<(String, String)>);
 
 impl Skipped {
-    /// Empty for a user who may not list nodes, and so has no `localhost` on them either.
-    pub async fn read(remote: &Remote) -> Result<Self, RemoteError> {
-        match remote.json(Method::GET, "/api/v1/nodes", None).await {
-            Err(RemoteError::Refused { code: 403, .. }) => Ok(Self::default()),
-            listed => Ok(Self::of(listed?.list("items"))),
-        }
-    }
-
-    fn of(nodes: &[Value]) -> Self {
+    /// From the nodes that the user may list.
+    pub fn of(nodes: &[Value]) -> Self {
         let message = |node: &Value| {
             let condition = node["status"].list("conditions").iter().find(|it| it["type"] == PORTS_SKIPPED)?;
             Some((node["metadata"].text("name").to_owned(), condition.text("message").replace(char::is_control, " ")))
@@ -33,7 +25,7 @@ impl Skipped {
     }
 
     /// Why a port does not lead to the Service, on the first node where it does not.
-    pub fn note(&self, service: &Value, binding: Binding) -> Option<String> {
+    pub(super) fn note(&self, service: &Value, binding: Binding) -> Option<String> {
         let name = service["metadata"].text("name");
         let start = skipped_entry(binding, service["metadata"].text("namespace"), name);
         self.0.iter().find_map(|(node, message)| {
@@ -42,6 +34,7 @@ impl Skipped {
         })
     }
 
+    /// A line for each port that does not lead to the Service.
     pub fn notes(&self, service: &Value) -> Vec<String> {
         bindings(service).filter_map(|binding| self.note(service, binding)).collect()
     }
