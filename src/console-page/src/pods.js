@@ -1,19 +1,15 @@
 // Pods, and one Pod with its log.
 
 import { act, button } from "./actions.js";
-import { json, may, stream } from "./api.js";
+import { json, may } from "./api.js";
 import { badge, card, h, table } from "./dom.js";
 import { NODES, PODS, apiPath, qualified } from "./kinds.js";
+import { logSection } from "./logs.js";
 import { byName, created, filtered, link, objectPage, podTable, statusBadge } from "./parts.js";
 import { shellPanel } from "./shell.js";
 import { condition, podStatus } from "./status.js";
 import { containersOf, disruptionText, terminationLines, terminationText } from "./terminations.js";
 import { age, dateTime } from "./units.js";
-
-const LOG_CHARACTERS = 400_000;
-const LOG_RETRY_MS = 1_000;
-
-const containerStatus = (pod, name) => pod && containersOf(pod).find((c) => c.name === name)?.status;
 
 export function podList(state) {
   const nodes = state.watch(NODES);
@@ -57,53 +53,6 @@ export const podPage = (state, namespace, name) => objectPage(state, PODS, { nam
     // Always there, so that the log's panel keeps its place.
     h("div", null, may("create", PODS, pod.metadata, "exec") && [h("h2", null, "Shell"), state.panel(`shell/${uid}`, () => shellPanel(pod, containersOf(pod)))]),
     h("h2", null, "Logs"),
-    state.panel(`log/${uid}`, () => logPanel(state, pod)),
+    logSection(state, uid, () => [pod]),
   ];
 });
-
-// The end of a container's log, followed as it grows.
-function logPanel(state, pod) {
-  const text = h("pre", { class: "log", id: "log", tabindex: 0 });
-  const problem = h("span", { class: "bad" });
-  const choice = h("select", { "aria-label": "Container", onchange: reload }, containersOf(pod).map(({ name }) => h("option", { value: name }, name)));
-  const previous = h("input", { type: "checkbox", id: "previous", onchange: reload });
-  const hasEnded = () => previous.checked || !containerStatus(state.watch(PODS).get(pod.metadata), choice.value)?.state?.running;
-  let current = new AbortController();
-  let retry = 0;
-  function close() {
-    clearTimeout(retry);
-    current.abort();
-  }
-  function reload() {
-    text.textContent = "";
-    follow();
-  }
-  async function follow() {
-    close();
-    current = new AbortController();
-    const { signal } = current;
-    try {
-      const query = new URLSearchParams({ container: choice.value, follow: !previous.checked, previous: previous.checked, tailLines: 500 });
-      const chunks = await stream(`${apiPath(PODS, pod.metadata)}/log?${query}`, signal);
-      text.textContent = problem.textContent = "";
-      for await (const chunk of chunks) {
-        if (signal.aborted) return;
-        const atEnd = text.scrollTop + text.clientHeight >= text.scrollHeight - 20;
-        text.append(chunk);
-        if (text.textContent.length > LOG_CHARACTERS) text.textContent = text.textContent.slice(-LOG_CHARACTERS / 2);
-        if (atEnd) text.scrollTop = text.scrollHeight;
-      }
-      // A master that shuts down ends the stream as if the log were complete.
-      if (signal.aborted || hasEnded()) return;
-    } catch (error) {
-      if (signal.aborted) return;
-      problem.textContent = error.message;
-      if (error.status === 403) return;
-    }
-    retry = setTimeout(follow, LOG_RETRY_MS);
-  }
-  follow();
-  const controls = h("div", { class: "filter" }, h("label", null, "Container ", choice), h("label", null, previous, " Before its last restart"),
-    h("button", { type: "button", onclick: reload }, "Reload"), problem);
-  return Object.assign(h("div", null, controls, text), { close });
-}
