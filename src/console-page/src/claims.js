@@ -12,15 +12,20 @@ function mounts(pod) {
     .map((volume) => ({ pod, claim: `${namespace}/${volume.persistentVolumeClaim?.claimName || `${name}-${volume.name}`}` }));
 }
 
+// Bound says nothing about whether the volume can be reached, so it is not green.
+export function claimBadge({ metadata, status }) {
+  const phase = metadata.deletionTimestamp ? "Terminating" : status?.phase;
+  return badge(phase, { Bound: "faint", Lost: "bad" }[phase] || "warn");
+}
+
+export const claimSize = ({ spec, status }) => bytes(quantity(status?.capacity?.storage || spec.resources?.requests?.storage));
+
 export function claimList(state) {
   const [claims, nodes] = [state.watch(CLAIMS), state.watch(NODES)];
   const users = groupBy(state.watch(PODS).list().filter((pod) => !isFinished(pod)).flatMap(mounts), (mount) => mount.claim);
   const row = (claim) => {
-    const { metadata, spec, status = {} } = claim;
-    const phase = metadata.deletionTimestamp ? "Terminating" : status.phase;
-    // Bound says nothing about whether the volume can be reached, so it is not green.
-    return [metadata.namespace, link(CLAIMS, metadata), badge(phase, { Bound: "faint", Lost: "bad" }[phase] || "warn"),
-      bytes(quantity(status.capacity?.storage || spec.resources?.requests?.storage)), stacked(spec.accessModes || []), spec.storageClassName,
+    const { metadata, spec } = claim;
+    return [metadata.namespace, link(CLAIMS, metadata), claimBadge(claim), claimSize(claim), stacked(spec.accessModes || []), spec.storageClassName,
       link(VOLUMES, { name: spec.volumeName }),
       stacked((users.get(qualified(metadata)) || []).map(({ pod }) => [link(PODS, pod.metadata), " ", statusBadge(podStatus(pod, nodes))])), created(claim)];
   };

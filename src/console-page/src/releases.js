@@ -1,76 +1,121 @@
-// Releases: their history, what each revision changed, and going back to one.
+// Releases, and the page of one. Its verdicts are those of `barque ps`, `history` and `cluster status`.
 
-import { button, confirm, runTask } from "./actions.js";
-import { json } from "./api.js";
-import { diffView } from "./diff.js";
-import { badge, h, table } from "./dom.js";
-import { NAMESPACES } from "./kinds.js";
-import { notice, stacked, unavailable } from "./parts.js";
-import { age } from "./units.js";
+import { workloadCharts } from "./charts.js";
+import { badge, h, select, table } from "./dom.js";
+import { INGRESSES, NAMESPACES, PODS, SERVICES, pagePath, qualified } from "./kinds.js";
+import { logSection } from "./logs.js";
+import { notice, podTable, stacked, unavailable } from "./parts.js";
+import { kindOf, releaseActions, workloadActions } from "./release-actions.js";
+import { isRemoved, newestRevisions, releaseAddress, releaseHistory, releaseStatus } from "./release-api.js";
+import { problemSection } from "./release-problems.js";
+import { appliedAge, phaseBadge, revisionSection } from "./release-revisions.js";
+import { volumeSection } from "./release-volumes.js";
+import { externalLink } from "./services.js";
+import { UNKNOWN } from "./units.js";
 
-const PERIOD_MS = 2_000;
-const LIST_PERIOD_MS = 10_000;
 const MAX_NAMESPACES = 50;
-const TONES = { Progressing: "warn", Healthy: "good", Failed: "bad", RolledBack: "faint", Superseded: "faint" };
+const TONES = { Healthy: "good", Waiting: "warn", Failed: "bad", Stopped: "warn", Replaced: "warn", Deleted: "bad" };
 
-const segments = (...names) => names.map(encodeURIComponent).join("/");
-const path = (...names) => `/barque/v1/releases/${segments(...names)}`;
-const phase = (revision) => badge(revision.phase, TONES[revision.phase]);
-const applied = (revision) => age(new Date(revision.created * 1000).toISOString());
+// What the user has unfolded or selected, by the page's source, which lives as long as the page is shown.
+const choicesBySource = new WeakMap();
+
 const stale = (source) => Boolean(source.error) && notice(`Not current: ${source.error}`);
+// The key keeps a section's elements while others come and go.
+const section = (name, ...content) => h("section", { id: `release-${name}`, "data-key": name }, content);
 
 export function releaseList(state) {
-  const all = state.namespace ? [state.namespace] : state.watch(NAMESPACES).list().map((it) => it.metadata.name).sort();
+  const all = state.namespace ? [state.namespace] : state.watch(NAMESPACES).list().map(({ metadata }) => metadata.name).sort();
   if (all.length === 0 || all.length > MAX_NAMESPACES) return notice("Select a namespace.");
-  const load = async () => (await Promise.all(all.map((namespace) => json(path(namespace))))).flatMap((list) => list.items);
-  const revisions = state.poll(`releases/${all}`, load, LIST_PERIOD_MS);
-  if (!revisions.loaded) return unavailable(revisions, "Releases");
-  const newest = new Map(revisions.value.map((it) => [`${it.namespace}/${it.name}`, it]));
-  const row = (it) => [h("a", { href: `#/releases/${segments(it.namespace, it.name)}` }, it.name), it.namespace, it.revision, phase(it), applied(it), it.user, it.message];
-  return [stale(revisions), table(["Release", "Namespace", "Revision", "Status", "Age", "User", "Message"], [...newest.values()].map(row), "No releases.")];
+  const releases = newestRevisions(state, all);
+  if (!releases.loaded) return unavailable(releases, "Releases");
+  const row = (newest) =>
+    [h("a", { href: releaseAddress(newest) }, newest.name), newest.namespace, newest.revision, phaseBadge(newest), appliedAge(newest), newest.user, newest.message];
+  return [stale(releases), table(["Release", "Namespace", "Revision", "Status", "Age", "User", "Message"], releases.value.map(row), "No releases.")];
 }
 
-// The user confirms the result of a dry run.
-function rollBack(state, { namespace, name, revision }, to) {
-  const title = `Roll back to revision ${to}`;
-  const send = (more) => json(`${path(namespace, name)}/rollback?revision=${revision}&to=${to}${more}`, { method: "POST" });
-  const kept = (result) => result.kept.map((text) => `Kept ${text}`);
-  return send("&dryRun=All").then(async (preview) => {
-    const changes = preview.items.filter((item) => item.result !== "unchanged").map((item) => `${item.name} is ${item.result}`);
-    if (!await confirm(title, stacked([...changes, ...kept(preview)]))) return;
-    await runTask(state, title, async () => {
-      const result = await send("");
-      return { text: [`recorded as revision ${result.release.revision}`, ...kept(result)].join("; ") };
-    });
-  }, (error) => runTask(state, title, () => ({ text: `nothing was changed: ${error.message}`, tone: "bad" })));
+function serviceTable(state, workloads, isCurrent) {
+  const row = (workload) => {
+    const { title, condition, live } = workload;
+    const verdict = h("span", { class: `prose ${(isCurrent && TONES[condition]) || "faint"}` }, workload.state);
+    if (!live) return [title, verdict, UNKNOWN, UNKNOWN, UNKNOWN, ""];
+    const images = live.images.map(({ reference, short }) => h("div", { class: "prose", title: reference }, short));
+    return [h("a", { href: pagePath(kindOf(live), live) }, title), verdict, `${live.ready}/${live.wanted}`, live.restarts, images, workloadActions(state, workload)];
+  };
+  return table(["Name", "State", "Ready", "Restarts", "Images", ""], workloads.map(row), "No workloads.");
 }
 
-function changeSection(state, namespace, name, revision) {
-  const address = `${path(namespace, name)}?revision=${encodeURIComponent(revision)}&changes=true`;
-  const found = state.poll(address, () => json(address), 3_600_000);
-  if (!found.loaded) return unavailable(found, "The changes");
-  const { changes } = found.value;
-  if (!changes) return notice("This master is too old to show changes.");
-  const change = ({ name, before, after }) => [h("h3", null, name), before === undefined ? h("p", { class: "faint" }, "Its content is not shown.") : diffView(before, after)];
-  return changes.length > 0 ? changes.map(change) : h("p", { class: "faint" }, "It changed nothing.");
-}
-
-export function releasePage(state, namespace, name, shown) {
-  const history = state.poll(path(namespace, name), () => json(path(namespace, name)), PERIOD_MS);
-  if (!history.loaded) return unavailable(history, "The release");
-  const revisions = history.value.items.toReversed();
-  const [newest] = revisions;
-  if (!newest) return notice(`There is no release ${namespace}/${name} that you may read.`);
-  const row = (it) => [
-    h("a", { href: `#/releases/${segments(namespace, name, it.revision)}` }, it.revision), phase(it), applied(it), it.user, it.changed,
-    stacked([it.message, ...it.kept.map((text) => `Kept ${text}`)]),
-    it !== newest && button(state, `Roll back to revision ${it.revision}`, () => rollBack(state, newest, it.revision)),
+function addressSection(addresses) {
+  const row = (route) => [
+    h("a", { href: pagePath(route.kind === "Ingress" ? INGRESSES : SERVICES, route) }, route.title), stacked(route.inside),
+    [stacked(route.outside.map(({ text, url }) => externalLink(text, url))),
+      [route.advice, ...route.skippedPorts].filter(Boolean).map((text) => h("div", { class: "prose warn" }, text))],
   ];
+  return addresses.length > 0 && [h("h2", null, "Addresses"), table(["Name", "Inside the cluster", "Outside"], addresses.map(row))];
+}
+
+function chartSection(state, workloads, choices) {
+  const { title, live } = workloads.find((workload) => workload.title === choices.charted) || workloads[0];
+  const [kind, options] = [kindOf(live), workloads.map((workload) => [workload.title, workload.title])];
+  const objects = state.watch(kind);
+  const choose = (chosen) => {
+    choices.charted = chosen;
+    state.set({});
+  };
   return [
-    h("h2", null, `Release ${namespace}/${name} `, phase(newest)),
-    stale(history),
-    table(["Revision", "Status", "Age", "User", "Changed", "Message", ""], revisions.map(row)),
-    h("h2", null, `Changes of revision ${shown ?? newest.revision}`),
-    h("div", { id: "changes" }, changeSection(state, namespace, name, shown ?? newest.revision)),
+    h("h2", null, "CPU and memory ", select("charted", "Service", options, title, choose)),
+    objects.get(live) ? workloadCharts(state, kind, objects.get(live)) : unavailable(objects, "Charts") || notice(`${title} does not exist.`),
+  ];
+}
+
+// The parts that need the status. Pods and charts come from watches, which cover only the selected namespace.
+function liveSections(state, newest, status, choices) {
+  const { workloads, addresses, claims } = status.value;
+  const existing = workloads.filter(({ live }) => live);
+  const watched = existing.filter(({ live }) => !state.namespace || state.namespace === live.namespace);
+  const podsNow = () => (status.value?.workloads || []).flatMap(({ live }) => (live?.pods || []).map((name) => ({ namespace: live.namespace, name })))
+    .map((metadata) => state.watch(PODS).get(metadata)).filter(Boolean);
+  const outside = watched.length < existing.length && notice("Pods, charts and logs are shown only for the selected namespace.");
+  return {
+    summary: [
+      section("services", h("h2", null, "Services"), stale(status), serviceTable(state, workloads, !status.error)),
+      section("addresses", addressSection(addresses)),
+      section("problems", problemSection(state, newest, status.value)),
+      section("volumes", volumeSection(state, claims)),
+      existing.length > 0 && section("pods", h("h2", null, "Pods"), outside, watched.length > 0 && podTable(state, podsNow())),
+    ],
+    history: watched.length > 0 && [
+      section("charts", chartSection(state, watched, choices)),
+      section("logs", h("h2", null, "Logs"), logSection(state, `release/${qualified(newest)}`, podsNow)),
+    ],
+  };
+}
+
+// A master that lacks the route responds as if the release or the right to it were missing.
+const withoutStatus = (status) => [
+  section("services", h("h2", null, "Services"), unavailable(status, "Services, addresses, volumes and Pods"),
+    status.refused && h("p", null, "Masters up to 0.5.0 do not serve them to the console, but ", h("code", null, "barque ps"), " works with those too.")),
+  section("problems", h("h2", null, "Problems ", badge("not checked", "faint"))),
+];
+
+// With a revision in the address, the page has only the revisions, with that one's changes unfolded.
+export function releasePage(state, namespace, name, shown) {
+  const history = releaseHistory(state, namespace, name);
+  if (!history.loaded) return unavailable(history, "The release");
+  const [newest] = history.value.revisions;
+  if (!newest) return notice(`There is no release ${namespace}/${name} that you may read.`);
+  let choices = choicesBySource.get(history);
+  if (!choices || choices.shown !== shown) choicesBySource.set(history, choices = { shown, revision: shown, toggled: new Set() });
+  // The phase is the outcome of that revision's rollout. The services have the present state.
+  const heading = h("h2", null, "Release ", shown ? h("a", { href: releaseAddress(newest) }, qualified(newest)) : qualified(newest),
+    h("span", { class: "faint" }, `, revision ${newest.revision} `), phaseBadge(newest));
+  const revisions = section("revisions", revisionSection(state, history.value, choices));
+  if (shown) return [section("head", heading, stale(history)), revisions];
+  const status = releaseStatus(state, newest);
+  const live = status.loaded && liveSections(state, newest, status, choices);
+  return [
+    section("head", heading, releaseActions(state, newest, status.value?.workloads || []), stale(history),
+      newest.phase === "Failed" && notice(`Revision ${newest.revision} has failed: ${newest.message}`),
+      isRemoved(newest) && h("p", null, "Only what it kept is left. A rollback brings it back.")),
+    live ? live.summary : withoutStatus(status), revisions, live && live.history,
   ];
 }

@@ -5,6 +5,18 @@ import { INGRESSES, NODES, PODS, SERVICES, SLICES, qualified } from "./kinds.js"
 import { byName, created, filtered, link, objectPage, stacked, statusBadge, unavailable } from "./parts.js";
 import { endpointStatus, groupBy } from "./status.js";
 
+const ALL_PORTS = "barque.dev/all-ports";
+const ADDRESS_OF = "barque.dev/address-of";
+
+// Compose's `NAME-vip`, which only gives the Service `NAME` an address. Its port 9 is a placeholder.
+const lendsAddress = (service) => service.metadata.annotations?.[ALL_PORTS] !== undefined;
+
+// A link to an application; only text unless `url` is for HTTP or HTTPS.
+export const externalLink = (text, url) => (/^https?:\/\//.test(url || "") ? h("a", { href: url, target: "_blank", rel: "noopener noreferrer" }, text) : text);
+
+const bracketed = (host) => (host.includes(":") ? `[${host}]` : host);
+const urlOf = (hasTls, rest) => `${hasTls ? "https" : "http"}://${rest}`;
+
 // A function from a Service to its endpoints and their summary.
 export function backendsOf(state) {
   const [slices, nodes] = [state.watch(SLICES), state.watch(NODES)];
@@ -22,36 +34,76 @@ export function backendsOf(state) {
   };
 }
 
-function published(object) {
-  const addresses = (object.status?.loadBalancer?.ingress || []).map((entry) => entry.ip || entry.hostname);
-  return addresses.length ? stacked(addresses) : badge("pending", "warn");
+const balancers = (object) => object.status?.loadBalancer?.ingress || [];
+const hostOf = (balancer) => balancer.ip || balancer.hostname;
+const published = (object, show) => (balancers(object).length ? stacked(balancers(object).filter(hostOf).flatMap(show)) : badge("pending", "warn"));
+
+// Nothing says what a TCP port speaks, so it is taken for a web server's.
+function portLinks({ spec }, host, statuses = []) {
+  const isRefused = ({ port, protocol }) => statuses.some((status) => status.port === port && status.protocol === protocol && status.error);
+  const open = (spec.ports || []).filter((port) => port.protocol === "TCP" && !isRefused(port));
+  return open.length === 0 ? [host] : open.map(({ port, appProtocol }) => {
+    const address = `${bracketed(host)}:${port}`;
+    return externalLink(address, urlOf(port === 443 || appProtocol === "https", `${address}/`));
+  });
 }
 
-const external = (service) => [service.spec.type === "LoadBalancer" && published(service), stacked(service.spec.externalIPs || []), service.spec.externalName];
-const ports = ({ spec }) => stacked((spec.ports || []).map((p) => `${p.port}/${p.protocol} → ${p.targetPort}${p.nodePort ? `, node port ${p.nodePort}` : ""}`));
+const external = (service) => [
+  service.spec.type === "LoadBalancer" && published(service, (balancer) => portLinks(service, hostOf(balancer), balancer.ports)),
+  stacked((service.spec.externalIPs || []).flatMap((address) => portLinks(service, address))), service.spec.externalName,
+];
+const ports = (service) => (lendsAddress(service) ? "all"
+  : stacked((service.spec.ports || []).map((p) => `${p.port}/${p.protocol} → ${p.targetPort}${p.nodePort ? `, node port ${p.nodePort}` : ""}`)));
+
+// The Service whose cluster IPs a headless one's name resolves to.
+function lenderOf(services, { metadata, spec }) {
+  const lender = spec.clusterIP === "None" && services.get({ namespace: metadata.namespace, name: metadata.annotations?.[ADDRESS_OF] });
+  return lender && lendsAddress(lender) ? lender : undefined;
+}
+
+const clusterIps = (services, service) => stacked((lenderOf(services, service) || service).spec.clusterIPs || []);
+
+function addressNote(services, service) {
+  const lender = lenderOf(services, service);
+  if (lender) return h("p", null, "Its name resolves to the address of ", link(SERVICES, lender.metadata), ", which forwards all ports.");
+  return lendsAddress(service) && h("p", null, "This Service gives a Compose service one address for all ports. The port in its YAML is a placeholder.");
+}
 
 export function serviceList(state) {
   const [services, backends] = [state.watch(SERVICES), backendsOf(state)];
   const row = (service) => [service.metadata.namespace, link(SERVICES, service.metadata), statusBadge(backends(service)), service.spec.type,
-    stacked(service.spec.clusterIPs || []), external(service), ports(service), created(service)];
-  return unavailable(services, "Services") || filtered(state, services.list().sort(byName), ({ metadata, spec }) => `${qualified(metadata)} ${spec.type} ${spec.clusterIP}`,
+    clusterIps(services, service), external(service), ports(service), created(service)];
+  // A lender is listed as the address of its Service.
+  const lenders = new Set(services.list().map((service) => lenderOf(services, service)));
+  const listed = services.list().filter((service) => !lenders.has(service)).sort(byName);
+  const words = (service) => `${qualified(service.metadata)} ${service.spec.type} ${(lenderOf(services, service) || service).spec.clusterIP}`;
+  return unavailable(services, "Services") || filtered(state, listed, words,
     (shown) => table(["Namespace", "Name", "Endpoints", "Type", "Cluster IP", "External", "Ports", "Age"], shown.map(row), "No Services."));
 }
 
 export const servicePage = (state, namespace, name) => objectPage(state, SERVICES, { namespace, name }, (service) => {
-  const backends = backendsOf(state)(service);
+  const [services, backends] = [state.watch(SERVICES), backendsOf(state)(service)];
   const row = ({ addresses, status, targetRef, nodeName, zone }) =>
     [stacked(addresses), statusBadge(status), targetRef?.kind === "Pod" && link(PODS, { namespace, ...targetRef }), link(NODES, { name: nodeName }), zone];
   return [
     statusBadge(backends),
-    h("div", { class: "cards" }, card(service.spec.type, [["Addresses", [stacked(service.spec.clusterIPs || []), external(service)]], ["Ports", ports(service)]])),
+    addressNote(services, service),
+    h("div", { class: "cards" }, card(service.spec.type, [["Addresses", [clusterIps(services, service), external(service)]], ["Ports", ports(service)]])),
     h("h2", null, "Endpoints"),
     unavailable(state.watch(SLICES), "Endpoints") || table(["Address", "Status", "Pod", "Node", "Zone"], backends.endpoints.map(row), "No endpoints."),
   ];
 });
 
-function routes({ spec }) {
-  const byRule = (spec.rules || []).flatMap(({ host = "*", http }) => (http?.paths || []).map(({ path = "", backend }) => [host + path, backend]));
+// Each with its text, its backend and perhaps a URL.
+function routes(ingress) {
+  const { spec } = ingress;
+  const [balancer] = balancers(ingress);
+  const byRule = (spec.rules || []).flatMap(({ host, http }) => (http?.paths || []).map(({ path = "", backend }) => {
+    const hasTls = (spec.tls || []).some((tls) => tls.hosts?.includes(host));
+    const target = host || (balancer && bracketed(hostOf(balancer) || ""));
+    const url = target && !target.startsWith("*") && urlOf(hasTls, target + path);
+    return [(host || "*") + path, backend, url];
+  }));
   return spec.defaultBackend ? [...byRule, ["default", spec.defaultBackend]] : byRule;
 }
 
@@ -67,8 +119,8 @@ export function ingressList(state) {
     const { name, port } = service;
     return [link(SERVICES, { namespace, name }), `:${port.name || port.number} `, health(services.get({ namespace, name }), port)];
   };
-  const row = (ingress) => [ingress.metadata.namespace, link(INGRESSES, ingress.metadata), ingress.spec.ingressClassName, published(ingress),
-    stacked(routes(ingress).map(([route, backend]) => [`${route} → `, target(ingress.metadata.namespace, backend)])),
+  const row = (ingress) => [ingress.metadata.namespace, link(INGRESSES, ingress.metadata), ingress.spec.ingressClassName, published(ingress, hostOf),
+    stacked(routes(ingress).map(([route, backend, url]) => [externalLink(route, url), " → ", target(ingress.metadata.namespace, backend)])),
     stacked((ingress.spec.tls || []).flatMap((tls) => tls.hosts || "*")), created(ingress)];
   const words = (ingress) => `${qualified(ingress.metadata)} ${routes(ingress).map(([route]) => route)}`;
   return unavailable(ingresses, "Ingresses") || filtered(state, ingresses.list().sort(byName), words,

@@ -1,10 +1,13 @@
-// Workloads with their Pods and revisions; scale, restart and roll back.
+// Workloads with their Pods, revisions, charts and logs; scale, restart and roll back.
 
 import { act, button, patch } from "./actions.js";
 import { may } from "./api.js";
+import { workloadCharts } from "./charts.js";
 import { badge, h, table } from "./dom.js";
 import { DEPLOYMENTS, PODS, WORKLOADS, qualified } from "./kinds.js";
+import { logSection } from "./logs.js";
 import { byName, created, filtered, link, notice, objectPage, podTable, statusBadge, unavailable } from "./parts.js";
+import { releaseAddress, releasesOf } from "./release-api.js";
 import { selects, workloadStatus } from "./status.js";
 
 const CHANGE_CAUSE = "kubernetes.io/change-cause";
@@ -70,11 +73,18 @@ export function workloadPage(state, plural, namespace, name) {
   return objectPage(state, kind, { namespace, name }, (object) => {
     const { selector } = object.spec;
     const isMember = ({ metadata }) => metadata.namespace === namespace && selects(selector, metadata.labels);
+    const podsNow = () => state.watch(PODS).list().filter(isMember);
+    const releases = releasesOf(state, kind, object.metadata);
     return [
       statusBadge(workloadStatus(kind, object)),
+      h("div", { id: "release" }, releases.map((release) => h("p", null, "Part of the release ", h("a", { href: releaseAddress(release) }, qualified(release))))),
       actions(state, kind, object),
-      selector && [h("h2", null, "Pods"), podTable(state, state.watch(PODS).list().filter(isMember))],
-      kind.history && history(state, kind, object),
+      selector && h("section", null, h("h2", null, "Pods"), podTable(state, podsNow())),
+      kind.history && h("section", null, history(state, kind, object)),
+      selector && [
+        h("section", null, h("h2", null, "CPU and memory"), workloadCharts(state, kind, object)),
+        h("section", null, h("h2", null, "Logs"), logSection(state, `workload/${object.metadata.uid}`, podsNow)),
+      ],
     ];
   });
 }
