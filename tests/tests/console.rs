@@ -1,7 +1,12 @@
 //! The web console in a real browser.
 
+mod application;
+mod charts;
 mod command;
 mod diagnosis;
+mod logs;
+mod manifests;
+mod navigation;
 mod repairs;
 
 use std::path::PathBuf;
@@ -135,6 +140,17 @@ async fn log_in(browser: &Browser, url: &str, token: &str) {
     browser.script("performance.setResourceTimingBufferSize(100000)").await;
     browser.enter("#token", token).await;
     browser.click(".login button").await;
+}
+
+/// Gives `viewer-token` the role `view`.
+async fn let_viewers_view(client: &Client) {
+    let binding = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "viewers"},
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view"},
+        "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "viewers"}],
+    });
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+    let _ = client.post(bindings, &binding).await.unwrap().expect(201);
 }
 
 /// Waits until the page shows the leader that the cluster has.
@@ -291,13 +307,7 @@ async fn the_console_shows_the_cluster_live() {
     assert_eq!(kept, json!([0, 0, ""]));
 
     // Who may look only is offered nothing else.
-    let binding = json!({
-        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "viewers"},
-        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view"},
-        "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "viewers"}],
-    });
-    let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
-    let _ = client.post(bindings, &binding).await.unwrap().expect(201);
+    let_viewers_view(&client).await;
     log_in(&browser, &url, "viewer-token").await;
     browser.await_text("main", &["Masters cannot be shown", "cannot get path"]).await;
     browser.await_text("#findings", &["not checked", "Problems cannot be shown"]).await;

@@ -240,10 +240,10 @@ impl Repairs<'_> {
             .await;
         }
         visit(self.browser, "releases", &[&name]).await;
-        visit(self.browser, &format!("releases/{}/{name}", self.namespace), &["-   text: first", "+   text: second"])
-            .await;
+        let page = format!("releases/{}/{name}", self.namespace);
+        visit(self.browser, &format!("{page}/2"), &["-   text: first", "+   text: second"]).await;
         perform(self.browser, "main", "Roll back to revision 1").await;
-        self.browser.await_text("main", &["Changes of revision 3", "+   text: first"]).await;
+        visit(self.browser, &format!("{page}/3"), &["Changes of revision 3", "+   text: first"]).await;
     }
 
     async fn back_up(&self) {
