@@ -247,6 +247,7 @@ async fn the_console_shows_the_cluster_live() {
     assert_ne!(successor.name, leader.name);
     browser.await_text("main", &[&successor.name, &format!("took over from {}", leader.name)]).await;
     assert!(browser.count("svg.timeline rect").await >= 4, "lanes and bars");
+    browser.await_text("#findings", &["does not respond"]).await;
     browser.await_text("#live", &["live"]).await;
     picture(&browser, "console-overview.png").await;
     let restarted = cluster.restart(&leader.name).await;

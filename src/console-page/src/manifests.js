@@ -65,7 +65,6 @@ class Form {
       h("div", null, this.#source, h("div", { class: "actions" }, Object.values(this.#buttons), this.#file)),
       h("div", { class: "outcome" }, this.#outdated, this.#result));
     this.element.close = () => this.#leave();
-    document.head.append(h("link", { rel: "stylesheet", href: "/console/manifests.css" }));
     // CodeMirror cannot measure its lines while another view is shown.
     new ResizeObserver(() => this.#codeMirror?.refresh()).observe(this.#source);
     window.addEventListener("beforeunload", (event) => {

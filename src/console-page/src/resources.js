@@ -1,28 +1,13 @@
 // Any resource that discovery lists, custom ones included: kubectl's columns, and YAML.
 
 import { json } from "./api.js";
+import { discover } from "./discovery.js";
 import { h, table } from "./dom.js";
 import { apiPath, pagePath, qualified, resourceName } from "./kinds.js";
 import { eventSection, filtered, link, notice, unavailable, yamlSection } from "./parts.js";
 
-const DISCOVERY = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const TABLE = "application/json;g=meta.k8s.io;v=v1;as=Table, application/json";
 const PERIOD_MS = 10_000;
-
-async function discover() {
-  const lists = await Promise.all(["/api", "/apis"].map((path) => json(path, { accept: DISCOVERY })));
-  const kinds = new Map();
-  for (const { metadata, versions } of lists.flatMap((list) => list.items)) {
-    // The preferred version comes first.
-    for (const { version, resources = [] } of versions) {
-      for (const { resource, responseKind, scope, verbs } of resources) {
-        const kind = { kind: responseKind?.kind, group: metadata?.name || "", version, plural: resource, namespaced: scope === "Namespaced", isReadOnly: !verbs?.includes("update") };
-        if (verbs?.includes("list") && !kinds.has(resourceName(kind))) kinds.set(resourceName(kind), kind);
-      }
-    }
-  }
-  return kinds;
-}
 
 function kindList(state, kinds) {
   const row = (kind) => [h("a", { href: pagePath(kind) }, kind.kind), resourceName(kind), kind.version, kind.namespaced ? "namespace" : "cluster"];

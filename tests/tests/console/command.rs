@@ -221,7 +221,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
         .await;
     browser.await_text(".finding time", &["for "]).await;
     picture(&browser, "console-outage.png").await;
-    visit(&browser, "services/default/web", &["4/6 ready", "Node unreachable"]).await;
+    visit(&browser, "services/default/web", &["4/6 ready", "Node unreachable", "kind: Service"]).await;
     picture(&browser, "console-service.png").await;
     cluster.kill(&leader).await;
     a_viewer_sees_the_outage_and_changes_nothing(&browser, &cluster, &leader.name).await;
