@@ -185,7 +185,8 @@ async fn read(shared: Arc<Shared>, desired: Arc<Desired>, view: View) -> Result<
         let lost_sandbox = seen.live_sandbox().is_none_or(|sandbox| sandbox.id != record.sandbox);
         let is_outage = was_stopped || had_strays || lost_sandbox || exit.is_lost();
         let was_requested = !is_outage && !exit.start_error && shared.engine.ending(&record.id).await?.was_requested;
-        exits.push(NewExit { id: record.id.clone(), is_outage, was_requested });
+        let gave_way = was_requested && is_recreated(&shared, &desired, &fresh.copies, &record.name);
+        exits.push(NewExit { id: record.id.clone(), is_outage, was_requested, gave_way });
     }
     Ok((Reading { seen, ..fresh }, exits))
 }
@@ -232,11 +233,15 @@ async fn list(shared: &Shared, desired: &Desired, known: &Observed) -> Result<Re
 /// A unique Pod's running containers that someone has recreated on the same data. The copy is not the agent's to stop,
 /// so its own container gives way.
 fn twins_of_copies(shared: &Shared, desired: &Desired, reading: &Reading) -> Vec<String> {
+    let running = reading.seen.containers.iter().filter(|record| record.running());
+    let twins = running.filter(|record| is_recreated(shared, desired, &reading.copies, &record.name));
+    twins.map(|record| record.id.clone()).collect()
+}
+
+fn is_recreated(shared: &Shared, desired: &Desired, copies: &[Listed], container: &str) -> bool {
     let is_writer = |copy: &Listed| {
         Guarded::of(&shared.engine.data_dir, desired, || shared.csi_sources(desired))
             .is_some_and(|guarded| guarded.is_written_by(copy))
     };
-    let is_recreated = |name: &str| reading.copies.iter().any(|copy| copy.recreates() == Some(name) && is_writer(copy));
-    let running = reading.seen.containers.iter().filter(|record| record.running());
-    running.filter(|record| is_recreated(&record.name)).map(|record| record.id.clone()).collect()
+    copies.iter().any(|copy| copy.recreates() == Some(container) && is_writer(copy))
 }

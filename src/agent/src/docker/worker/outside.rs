@@ -15,6 +15,8 @@ pub(super) struct NewExit {
     pub is_outage: bool,
     /// Someone had the engine stop it, perhaps this worker.
     pub was_requested: bool,
+    /// A copy of it runs on its data, and keeps it from starting again.
+    pub gave_way: bool,
 }
 
 impl Worker {
@@ -24,7 +26,7 @@ impl Worker {
         if !exits_matter(&desired) || already_terminal(&desired) {
             return;
         }
-        for NewExit { id, is_outage, was_requested } in exits {
+        for NewExit { id, is_outage, was_requested, gave_way } in exits {
             let Some(record) = self.seen.containers.iter().find(|record| record.id == id) else { continue };
             let has_failed = self.memory.probes.get(&id).is_some_and(|results| results.failed.is_some());
             let is_own = has_failed || record.exit().is_some_and(|exit| exit.oom_killed);
@@ -39,6 +41,10 @@ impl Worker {
             }
             let verdict = self.interruptions.classify(&desired, &mut self.seen, &mut self.memory, &id, is_interruption);
             self.memory.verdict = self.memory.verdict.take().or(verdict);
+            // A recreate stops it twice within a second, which would pass for a crash loop.
+            if let Some(record) = self.seen.containers.iter_mut().find(|record| gave_way && record.id == id) {
+                record.backoff_seconds = 0;
+            }
         }
     }
 
