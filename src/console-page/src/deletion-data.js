@@ -3,7 +3,7 @@
 
 import { json } from "./api.js";
 import { CLAIMS, NAMESPACES, VOLUMES, apiPath, qualified, resourceName } from "./kinds.js";
-import { ordinalOf } from "./manifest-checks.js";
+import { lossesOf, ordinalOf } from "./manifest-checks.js";
 import { age } from "./units.js";
 
 const MAX_LISTED = 2_000;
@@ -56,6 +56,10 @@ const cannotTell = (error) => [`Which data goes cannot be told: ${error.message}
 // A line for each claim of a namespace whose name `isLost` accepts.
 export const describeClaimsIn = (namespace, isLost) =>
   list(CLAIMS, namespace).then((claims) => describeClaims(claims.filter((claim) => isLost(claim.metadata.name)))).catch(cannotTell);
+
+// The losses of a dry run's items, each with a line for every claim that goes.
+export const describeLosses = (items) =>
+  Promise.all(lossesOf(items).map(async (loss) => ({ ...loss, claims: loss.isLost ? await describeClaimsIn(loss.namespace, loss.isLost) : [] })));
 
 // A function that finds the objects whose chain of owners has one that `isDeleted` accepts.
 function dependentsOf(isDeleted) {

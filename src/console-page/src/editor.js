@@ -1,12 +1,14 @@
 // Editing an object as YAML. The page never parses it: the master writes and reads the
 // text, so no value passes through JavaScript's numbers or another YAML dialect.
 
-import { confirm, failure, runTask } from "./actions.js";
-import { request, warningsOf, yamlOf } from "./api.js";
+import { confirm, confirmByName, failure, runTask } from "./actions.js";
+import { json, request, warningsOf, yamlOf } from "./api.js";
+import { describeLosses } from "./deletion-data.js";
 import { diffView, merge } from "./diff.js";
 import { h } from "./dom.js";
 import { apiPath, qualified } from "./kinds.js";
 import { loadCodeMirror } from "./libraries.js";
+import { lossList } from "./manifest-view.js";
 import { yamlEditor } from "./yaml-editor.js";
 
 const YAML = "application/yaml";
@@ -27,6 +29,8 @@ class Editor {
   #latest;
   // The text that last passed a dry run.
   #reviewed;
+  // The data that the reviewed text destroys.
+  #losses = [];
   #isBusy = false;
   #codeMirror;
   #dialog;
@@ -42,10 +46,10 @@ class Editor {
       retry: button("editor-retry", "Retry", () => this.#load()),
       review: button("editor-review", "Review changes", () => this.#review()),
       merge: button("editor-merge", "Merge and review", () => this.#merge()),
-      apply: button("editor-apply", "Apply", () => this.#apply()),
+      apply: h("button", { type: "button", id: "editor-apply", onclick: () => this.#confirmAndApply() }, "Apply"),
     };
     // Escape must not discard the text.
-    this.#dialog = h("dialog", { class: "editor", closedby: "none", onclose: () => this.#dialog.remove() },
+    this.#dialog = h("dialog", { class: "editor", closedby: "none", "aria-label": title, onclose: () => this.#dialog.remove() },
       h("h2", null, title), this.#source, this.#result,
       h("div", { class: "actions" }, h("button", { type: "button", id: "editor-close", onclick: () => this.#close() }, "Close"), Object.values(this.#buttons)));
     this.#dialog.addEventListener("cancel", (event) => event.preventDefault());
@@ -82,12 +86,15 @@ class Editor {
   }
 
   async #run(work) {
+    const focused = document.activeElement;
     this.#isBusy = true;
     this.#show("faint", "Waiting for the master…");
     this.#update();
     await work().catch((error) => this.#show("bad", error.message));
     this.#isBusy = false;
     this.#update();
+    // A button loses the focus when it is disabled or hidden.
+    if (document.activeElement === document.body) (focused.disabled || focused.hidden ? this.#buttons.review : focused).focus();
   }
 
   async #read() {
@@ -125,14 +132,18 @@ class Editor {
   async #review(...warnings) {
     const text = this.#text;
     this.#reviewed = undefined;
+    // Read first: if the dry run then meets no conflict, this is the version that the text replaces.
+    const previous = await json(this.#path);
     // A refusal comes in the format that was asked for, and the page reads only JSON.
-    const response = await this.#put(text, { dryRun: "All" }) && await this.#put(text, { dryRun: "All" }, YAML);
+    const object = await (await this.#put(text, { dryRun: "All" }))?.json();
+    const response = object && await this.#put(text, { dryRun: "All" }, YAML);
     if (!response) return;
     requireVersion(text, this.#base);
     const diff = diffView(this.#base, await yamlOf(response));
+    this.#losses = await describeLosses([{ name: `${object.kind} ${qualified(object.metadata)}`, result: "configured", previous, object }]);
     if (diff) this.#reviewed = text;
     this.#show("good", `The dry run passed. ${diff ? "Apply makes these changes:" : "Nothing would change."}`,
-      [...warnings, ...warningsOf(response)].map((warning) => h("p", { class: "warn" }, `Warning: ${warning}`)), diff);
+      lossList(this.#losses), [...warnings, ...warningsOf(response)].map((warning) => h("p", { class: "warn" }, `Warning: ${warning}`)), diff);
   }
 
   async #merge() {
@@ -142,6 +153,11 @@ class Editor {
     this.#codeMirror.setValue(text);
     this.#codeMirror.scrollTo(left, top);
     await (overridden ? this.#review("your text overrides lines that were changed meanwhile.") : this.#review());
+  }
+
+  async #confirmAndApply() {
+    const [loss] = this.#losses;
+    if (!loss || await confirmByName("Apply, and destroy data", loss.name, lossList(this.#losses))) await this.#run(() => this.#apply());
   }
 
   async #apply() {
