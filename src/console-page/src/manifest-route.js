@@ -2,9 +2,9 @@
 // An `input` has `text`, `namespace`, `release`, `prune` and `force`.
 
 import { json, request } from "./api.js";
-import { describeClaimsIn } from "./deletion-data.js";
+import { describeLosses } from "./deletion-data.js";
 import { fingerprintOf, parseExactly } from "./manifest-changes.js";
-import { cautionsOf, lossesOf, refusalsOf } from "./manifest-checks.js";
+import { cautionsOf, refusalsOf } from "./manifest-checks.js";
 import { mediaType } from "./manifest-text.js";
 
 // The command's, so that a later apply of the same file does not conflict.
@@ -32,8 +32,14 @@ async function releaseParameters(input) {
   if (input.prune) throw new Error("Pruning needs the name of a release.");
   const { items } = await dryRun(input);
   const { name } = items.find((item) => item.object?.spec?.template) || items[0];
-  const label = `pasted-${name.split("/").at(-1)}`.toLowerCase().replace(/[^a-z0-9]+/g, "-").slice(0, MAX_LABEL_LENGTH).replace(/-$/, "");
-  return { release: label, defaultName: true };
+  const named = (prefix) => ({
+    release: `${prefix}-${name.split("/").at(-1)}`.toLowerCase().replace(/[^a-z0-9]+/g, "-").slice(0, MAX_LABEL_LENGTH).replace(/-$/, ""),
+    defaultName: true,
+  });
+  const [whole, part] = [named("pasted"), named("part-of")];
+  // An earlier paste may have named its release after the same object. If this dry run is refused, the next one reports why.
+  const found = await dryRun(input, part).then(({ release }) => release?.name, () => undefined);
+  return found === whole.release ? part : whole;
 }
 
 // A forced dry run does not say whose fields it takes, but the refusal of an unforced one does.
@@ -72,8 +78,7 @@ export async function preview(input) {
   const { ticket } = await json("/barque/v1/releases/default/-");
   const parameters = await releaseParameters(input);
   const result = await dryRun(input, parameters);
-  const withClaims = async (loss) => ({ ...loss, claims: loss.isLost ? await describeClaimsIn(loss.namespace, loss.isLost) : [] });
-  const [forced, omitted, losses] = await Promise.all([takeovers(input, parameters), omissions(parameters, result), Promise.all(lossesOf(result.items).map(withClaims))]);
+  const [forced, omitted, losses] = await Promise.all([takeovers(input, parameters), omissions(parameters, result), describeLosses(result.items)]);
   return {
     input, parameters, result, losses,
     headers: { "Idempotency-Key": crypto.randomUUID(), ...(ticket && { "Barque-Ticket": ticket }) },
