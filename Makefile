@@ -212,7 +212,7 @@ cli-docs: packages ## Regenerate docs/reference/cli.md from the help texts
 screenshots: clients ## Take the pictures of docs/images anew, from the tests of the console and of a drill, as root
 	$(call compile,--bin barque)
 	rm -rf $(SCREENSHOTS) && mkdir -p $(SCREENSHOTS)
-	$(call nextest,--test it -j 1 the_console_shows the_console_tells a_drill_measures_requests,BARQUE_SCREENSHOTS=$(SCREENSHOTS))
+	$(call nextest,--test it -j 1 the_console_outlasts a_drill_measures_requests,BARQUE_SCREENSHOTS=$(SCREENSHOTS))
 	cd $(SCREENSHOTS) && chromium --headless --no-sandbox --hide-scrollbars --window-size=1150,1020 --screenshot=drill.png drill.html
 	cp $(addprefix $(SCREENSHOTS)/,$(notdir $(wildcard docs/images/*.png))) docs/images
 
@@ -294,6 +294,7 @@ endif
 # What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.
 LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter) \
   | test(=ingress::a_drill_measures_requests_while_a_host_is_powered_off) | test(=console::the_console_shows_the_cluster_live) \
+  | test(=console::application::the_console_shows_an_application) | test(=console::hosts::the_console_outlasts_the_leaders_machine) \
   | test(=clients::fabric8_survives_the_leaders_death)
 
 test-rest: clients previous ## Fetch all tools, build the last release, and run what CI runs after `make test`

@@ -4,12 +4,11 @@ mod application;
 mod charts;
 mod command;
 mod diagnosis;
+mod hosts;
 mod logs;
 mod manifests;
 mod navigation;
 mod repairs;
-
-use std::path::PathBuf;
 
 use barque_tests::browser::{self, Browser};
 use barque_tests::docker::IMAGE;
@@ -71,15 +70,6 @@ async fn label_nodes(client: &Client) {
     }
 }
 
-/// Kept for the documents when somebody asks for it.
-async fn picture(browser: &Browser, name: &str) {
-    let bytes = browser.screenshot().await;
-    assert!(bytes.starts_with(b"\x89PNG"), "no picture");
-    if let Some(directory) = std::env::var_os("BARQUE_SCREENSHOTS") {
-        std::fs::write(PathBuf::from(directory).join(name), bytes).unwrap();
-    }
-}
-
 /// Loads the page afresh. Chromium aborts requests when a network interface appears, so
 /// this repeats until the scripts have run.
 async fn load(browser: &Browser, url: &str) {
@@ -102,6 +92,19 @@ async fn visit(browser: &Browser, page: &str, expected: &[&str]) -> String {
     // Emptied, so that the previous page cannot satisfy the wait.
     browser.script(&format!("document.querySelector('main').replaceChildren(); location.hash = '#/{page}'")).await;
     browser.await_text("main", expected).await
+}
+
+/// Waits until a JavaScript expression has a value. In it, `all` gives the texts of a selector's elements.
+async fn await_value(browser: &Browser, expression: &str, expected: Value) {
+    let script = format!(
+        "const all = (selector) => [...document.querySelectorAll(selector)].map((found) => found.textContent);
+         return {expression}"
+    );
+    eventually(&format!("{expression} is {expected}"), || async {
+        let value = browser.script(&script).await;
+        if value == expected { Ok(()) } else { Err(value) }
+    })
+    .await;
 }
 
 async fn confirm(browser: &Browser, action: &str) {
@@ -249,7 +252,6 @@ async fn the_console_shows_the_cluster_live() {
     assert!(browser.count("svg.timeline rect").await >= 4, "lanes and bars");
     browser.await_text("#findings", &["does not respond"]).await;
     browser.await_text("#live", &["live"]).await;
-    picture(&browser, "console-overview.png").await;
     let restarted = cluster.restart(&leader.name).await;
     cluster.await_ready(&restarted).await;
 
@@ -260,7 +262,6 @@ async fn the_console_shows_the_cluster_live() {
     }
     browser.await_text("main", &["Cordon"]).await;
     browser.await_text("#live", &["live"]).await;
-    picture(&browser, "console-nodes.png").await;
 
     // Workloads and their Pods.
     browser.click("a[href='#/workloads']").await;
@@ -268,7 +269,6 @@ async fn the_console_shows_the_cluster_live() {
     press(&browser, &format!("a[href='#/workloads/deployments/{namespace}/web']")).await;
     browser.await_text("main", &["5/5 ready", "Running", "Restart"]).await;
     browser.await_text("#live", &["live"]).await;
-    picture(&browser, "console-workload.png").await;
 
     // What comes while one looks is there at once.
     browser.click("a[href='#/pods']").await;
@@ -290,7 +290,6 @@ async fn the_console_shows_the_cluster_live() {
         browser.await_text("#log", &["ahoy number 2"]).await;
     }
     browser.await_text("#live", &["live"]).await;
-    picture(&browser, "console-pod.png").await;
     if runs_pods {
         the_log_goes_on_without_its_master(&browser, &cluster).await;
     }

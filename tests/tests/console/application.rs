@@ -8,8 +8,8 @@ use tokio::process::Command;
 
 use super::command::Console;
 use super::{
-    TOKENS, assert_no_faults, charts, let_viewers_view, load, log_in, logs, manifests, navigation, perform, picture,
-    press, visit,
+    TOKENS, assert_no_faults, charts, let_viewers_view, load, log_in, logs, manifests, navigation, perform, press,
+    visit,
 };
 
 const PAGE: &str = "releases/shop/shop";
@@ -123,7 +123,6 @@ impl Scene<'_> {
             if is_loading || browser.count("#release-charts canvas").await == 0 { Err(text) } else { Ok(()) }
         })
         .await;
-        picture(browser, "console-release.png").await;
 
         assert_eq!(browser.count("pre.diff").await, 0, "a diff is not folded");
         press(browser, "[data-revision='2'] .fold").await;

@@ -6,7 +6,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::application::Scene;
-use super::{picture, press, visit};
+use super::{press, visit};
 
 const WEB: &str = "workloads/deployments/shop/web";
 const MEMORY: &str = "[data-chart=memory]";
@@ -75,7 +75,6 @@ async fn a_node_has_real_samples(browser: &Browser, node: &str) {
     browser.await_text(&format!("{MEMORY} [data-figure=Requests]"), &["MiB"]).await;
     choose(browser, "15 minutes").await;
     await_strokes(browser, |strokes| strokes > 0).await;
-    picture(browser, "console-node.png").await;
     choose(browser, "1 hour").await;
 }
 

@@ -11,7 +11,7 @@ use http::Method;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::{TOKENS, assert_no_faults, confirm, load, perform, picture, press, visit};
+use super::{TOKENS, assert_no_faults, confirm, load, perform, press, visit};
 
 /// A running `barque console`.
 pub struct Console {
@@ -21,9 +21,13 @@ pub struct Console {
 
 impl Console {
     pub async fn start(cluster: &Cluster, kubeconfig: &Path, context: &str) -> Self {
+        Self::start_with(cluster.scratch(), kubeconfig, &["--context", context]).await
+    }
+
+    pub async fn start_with(cache: &Path, kubeconfig: &Path, flags: &[&str]) -> Self {
         let mut command = Command::new(process::barque());
-        command.args(["console", "--no-browser", "--context", context]).env("KUBECONFIG", kubeconfig);
-        command.env("XDG_CACHE_HOME", cluster.scratch()).stdout(Stdio::piped()).kill_on_drop(true);
+        command.args(["console", "--no-browser"]).args(flags).env("KUBECONFIG", kubeconfig);
+        command.env("XDG_CACHE_HOME", cache).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let link = BufReader::new(process.stdout.take().unwrap()).lines().next_line().await.unwrap();
         Self { process, link: link.expect("a link is printed") }
@@ -134,7 +138,6 @@ async fn a_drain_waits_for_the_budget(browser: &Browser, kubectl: &Kubectl) {
     confirm(browser, "Drain").await;
     browser.await_text("#tasks", &["1 left", "disruption budget"]).await;
     assert!(kubectl.ok(&pods).await.contains("web-"));
-    picture(browser, "console-drain.png").await;
     kubectl.ok("delete pdb web").await;
     browser.await_text("#tasks", &["drained"]).await;
     let left = kubectl.ok(&pods).await;
@@ -220,9 +223,7 @@ async fn the_console_tells_the_truth_in_an_outage() {
         .await_text("#findings", &[&format!("{} does not respond", leader.name), "nodes are not ready", "Fix: "])
         .await;
     browser.await_text(".finding time", &["for "]).await;
-    picture(&browser, "console-outage.png").await;
     visit(&browser, "services/default/web", &["4/6 ready", "Node unreachable", "kind: Service"]).await;
-    picture(&browser, "console-service.png").await;
     cluster.kill(&leader).await;
     a_viewer_sees_the_outage_and_changes_nothing(&browser, &cluster, &leader.name).await;
 
@@ -234,7 +235,6 @@ async fn the_console_tells_the_truth_in_an_outage() {
     reload(&browser).await;
     browser.await_text("#banner", &["No quorum", "stale data as of"]).await;
     await_pods(&browser, "8", "4").await;
-    picture(&browser, "console-no-quorum.png").await;
     visit(&browser, "nodes", &["Drain"]).await;
     assert_eq!(browser.count("[data-action]:enabled").await, 0);
     cluster.restart(&second.name).await;

@@ -3,10 +3,10 @@
 use barque_tests::browser::Browser;
 use barque_tests::docker::IMAGE;
 use barque_tests::{Cluster, Member, eventually};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::application::Scene;
-use super::{picture, press, visit};
+use super::{await_value, press, visit};
 
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 const MARKUP: &str = "<img src=x>";
@@ -52,19 +52,6 @@ async fn delete_pod(scene: &Scene<'_>, name: &str) {
     .await;
 }
 
-/// Waits until a JavaScript expression has a value. In it, `all` gives the texts of a selector's elements.
-async fn await_value(browser: &Browser, expression: &str, expected: Value) {
-    let script = format!(
-        "const all = (selector) => [...document.querySelectorAll(selector)].map((found) => found.textContent);
-         return {expression}"
-    );
-    eventually(expression, || async {
-        let value = browser.script(&script).await;
-        if value == expected { Ok(()) } else { Err(format!("{value} in {:?}", browser.text(".log-viewer").await)) }
-    })
-    .await;
-}
-
 async fn search(browser: &Browser, text: &str) {
     let script = format!(
         "const input = document.querySelector('#log-search');
@@ -101,8 +88,6 @@ async fn replicas_are_merged(browser: &Browser) {
     let in_order = "((times) => times.length > 3 && times.join() === times.toSorted().join())
         ([...document.querySelectorAll('#log time')].map((time) => time.dateTime))";
     await_value(browser, in_order, json!(true)).await;
-    browser.script("document.querySelector('.log-viewer').scrollIntoView({block: 'end'})").await;
-    picture(browser, "console-logs.png").await;
 
     // A colour code lies within the match.
     search(browser, "get /CART").await;
@@ -185,7 +170,7 @@ async fn a_long_log_is_drawn_in_part(scene: &Scene<'_>) {
     search(browser, "row 4999").await;
     browser.await_text("#log-count", &["11 of 50,001 lines"]).await;
     search(browser, "").await;
-    for (option, expected) in [(500, "500 lines"), (50_000, "50,000 lines")] {
+    for (option, expected) in [(5_000, "5,000 lines"), (50_000, "50,000 lines")] {
         browser.click(&format!("#log-history [value='{option}']")).await;
         await_value(browser, "all('#log-count')[0]", json!(expected)).await;
     }

@@ -5,7 +5,7 @@ use barque_tests::{Client, eventually};
 use serde_json::{Value, json};
 
 use super::application::Scene;
-use super::{confirm, picture, press, visit};
+use super::{confirm, press, visit};
 
 const CODE_MIRROR: &str = "document.querySelector('#apply .CodeMirror').CodeMirror";
 const RESULT: &str = "#apply-result";
@@ -78,7 +78,6 @@ async fn applies_only_what_was_previewed(browser: &Browser, client: &Client) {
     let shown = preview(browser, &text, &["2 changed", "currency: EUR", "currency: USD", "*** (after)"]).await;
     // The two passwords in base64.
     assert!(["Zmlyc3Q", "c2Vjb25k", "second"].iter().all(|value| !shown.contains(value)), "{shown}");
-    picture(browser, "console-apply.png").await;
 
     paste(browser, &manifests("GBP", "second")).await;
     browser.await_text("#apply-outdated", &["Preview again"]).await;

@@ -2,10 +2,10 @@
 
 use barque_tests::browser::Browser;
 use barque_tests::{Client, eventually};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::application::Scene;
-use super::{load, picture, visit};
+use super::{await_value, load, visit};
 
 const TAB: &str = "\u{e004}";
 const SHIFT_TAB: &str = "\u{e008}\u{e004}";
@@ -82,15 +82,6 @@ async fn create_objects(client: &Client) {
         })
         .await;
     }
-}
-
-/// Waits until a JavaScript expression has a value.
-async fn await_value(browser: &Browser, expression: &str, expected: Value) {
-    eventually(&format!("{expression} is {expected}"), || async {
-        let value = browser.script(&format!("return {expression}")).await;
-        if value == expected { Ok(()) } else { Err(value) }
-    })
-    .await;
 }
 
 /// Presses a key until the element with this text has the focus.
@@ -180,7 +171,6 @@ async fn every_page_fits_a_phone(browser: &Browser, client: &Client) {
         assert_eq!(browser.script(overflow).await, 0, "#/{page} is wider than a phone");
     }
     await_value(browser, "document.querySelector('header').offsetHeight < 120", json!(true)).await;
-    picture(browser, "console-phone.png").await;
     browser.resize(size[0], size[1]).await;
 }
 

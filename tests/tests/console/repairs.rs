@@ -10,7 +10,7 @@ use barque_tests::{Client, eventually, wait_for};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{perform, picture, press, visit};
+use super::{perform, press, visit};
 
 /// After this a shell's command is typed again.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,7 +99,6 @@ impl Repairs<'_> {
         // The echo of a command never contains its expected output.
         self.type_command("echo $(hostname) $((6 * 7)) $TERM", "#terminal", "talker 42 xterm-256color").await;
         self.type_command(r"printf '<b>caf\303\251</b>\n'", "#terminal", "<b>café</b>").await;
-        picture(browser, "console-shell.png").await;
         let before = browser.count(".xterm-rows > div").await;
         browser.script("document.getElementById('terminal').style.height = '200px'").await;
         let rows = eventually("the terminal shrinks", || async {
@@ -171,7 +170,6 @@ impl Repairs<'_> {
         self.press_until(&["review"], "Apply makes these changes").await;
         browser.await_text("#review", &["tier: old", "tier: new"]).await;
         assert_eq!(self.read(&path).await, original, "a dry run changed the object");
-        picture(browser, "console-editor.png").await;
 
         // Somebody else is faster.
         let typed = browser.script(&format!("return {CODE_MIRROR}.getValue()")).await;
