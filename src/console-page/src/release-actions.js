@@ -16,6 +16,8 @@ const DRY_RUN = "&dryRun=All";
 export const kindOf = (workload) => WORKLOADS.find(({ kind }) => kind === workload.kind);
 
 const listed = (heading, lines) => lines.length > 0 && [h("p", null, heading), h("ul", null, lines.map((line) => h("li", null, line)))];
+// The masters' messages have commands in backticks.
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part));
 const command = (verb, { namespace, name }, flags = "") => h("code", null, `barque ${verb} ${name} -n ${namespace}${flags}`);
 const warnings = ({ items, warnings: general = [] }) =>
   [...items.flatMap((item) => (item.warnings || []).map((text) => `${item.name}: ${text}`)), ...general];
@@ -60,7 +62,7 @@ function restart(state, title, workloads) {
     return {
       details: [
         listed("Their Pods are replaced as in an update:", chosen.map((workload) => `${workload.title} (${workload.live.wanted})`)),
-        listed("Skipped:", skipped.map((workload) => `${workload.title} ${workload.live.restartObstacle}`)),
+        listed("Skipped:", skipped.map((workload) => withCode(`${workload.title} ${workload.live.restartObstacle}`))),
       ],
     };
   };
@@ -168,7 +170,7 @@ export function workloadActions(state, workload) {
       button(state, "Scale", scaleToInput),
     ],
     mayPatch(workload) && (live.restartObstacle
-      ? h("span", { class: "faint" }, `No restart: it ${live.restartObstacle}`)
+      ? h("span", { class: "faint" }, withCode(`No restart: it ${live.restartObstacle}`))
       : button(state, "Restart", () => restart(state, `Restart ${title}`, [workload]))));
 }
 

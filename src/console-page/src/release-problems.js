@@ -7,6 +7,7 @@ import { clusterStatus, findingList } from "./problems.js";
 import { dateTime } from "./units.js";
 
 const MAX_FINDINGS = 10;
+const UNHEALTHY = ["Waiting", "Failed", "Deleted"];
 const CLAIM_AREAS = ["storage", "volume-backups"];
 
 function concerns(newest, { workloads, addresses, claims }) {
@@ -33,10 +34,12 @@ export function problemSection(state, newest, status) {
   const isPartial = !applications || others.length > 0 || all.some(({ code }) => code === "NotChecked");
   const doubt = cluster.error || state.isStale ? "not current" : isPartial && "partly checked";
   // The status reports a workload only once it has lacked replicas for a while, so its silence is not green.
-  const count = own.length > 0 ? badge(`${own.length} found`, "warn") : !doubt && badge("none reported", "faint");
+  const unhealthy = status.workloads.filter(({ condition }) => UNHEALTHY.includes(condition)).map(({ title }) => title);
+  const count = own.length > 0 ? badge(`${own.length} found`, "warn") : !doubt && unhealthy.length === 0 && badge("none reported", "faint");
   return [
     h("h2", null, "Problems ", count, " ", doubt && badge(doubt, "warn")),
     Boolean(cluster.error) && h("p", { class: "warn" }, `Last checked ${dateTime(checkedAt)}: ${cluster.error}`),
+    own.length === 0 && unhealthy.length > 0 && h("p", { class: "warn" }, `Not healthy: ${unhealthy.join(", ")}. The cluster's status has no finding for it.`),
     findingList(own, MAX_FINDINGS, checkedAt),
     others.length > 0 && h("p", null, "Other ", h("a", { href: "#/" }, "problems of the cluster"), " affect workloads, perhaps also these."),
   ];

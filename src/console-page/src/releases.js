@@ -30,13 +30,13 @@ export function releaseList(state) {
   if (!releases.loaded) return unavailable(releases, "Releases");
   const row = (newest) =>
     [h("a", { href: releaseAddress(newest) }, newest.name), newest.namespace, newest.revision, phaseBadge(newest), appliedAge(newest), newest.user, newest.message];
-  return [stale(releases), table(["Release", "Namespace", "Revision", "Status", "Age", "User", "Message"], releases.value.map(row), "No releases.")];
+  return [stale(releases), table(["Release", "Namespace", "Revision", "Last rollout", "Age", "User", "Message"], releases.value.map(row), "No releases.")];
 }
 
 function serviceTable(state, workloads, isCurrent) {
   const row = (workload) => {
     const { title, condition, live } = workload;
-    const verdict = h("span", { class: `prose ${(isCurrent && TONES[condition]) || "faint"}` }, workload.state);
+    const verdict = h("div", { class: `prose ${(isCurrent && TONES[condition]) || "faint"}` }, workload.state);
     if (!live) return [title, verdict, UNKNOWN, UNKNOWN, UNKNOWN, ""];
     const images = live.images.map(({ reference, short }) => h("div", { class: "prose", title: reference }, short));
     return [h("a", { href: pagePath(kindOf(live), live) }, title), verdict, `${live.ready}/${live.wanted}`, live.restarts, images, workloadActions(state, workload)];
@@ -46,11 +46,12 @@ function serviceTable(state, workloads, isCurrent) {
 
 function addressSection(addresses) {
   const row = (route) => [
-    h("a", { href: pagePath(route.kind === "Ingress" ? INGRESSES : SERVICES, route) }, route.title), stacked(route.inside),
+    h("a", { href: pagePath(route.kind === "Ingress" ? INGRESSES : SERVICES, route) }, route.title),
     [stacked(route.outside.map(({ text, url }) => externalLink(text, url))),
       [route.advice, ...route.skippedPorts].filter(Boolean).map((text) => h("div", { class: "prose warn" }, text))],
+    stacked(route.inside),
   ];
-  return addresses.length > 0 && [h("h2", null, "Addresses"), table(["Name", "Inside the cluster", "Outside"], addresses.map(row))];
+  return addresses.length > 0 && [h("h2", null, "Addresses"), table(["Name", "Outside", "Inside the cluster"], addresses.map(row))];
 }
 
 function chartSection(state, workloads, choices) {
@@ -64,6 +65,7 @@ function chartSection(state, workloads, choices) {
   return [
     h("h2", null, "CPU and memory ", select("charted", "Service", options, title, choose)),
     objects.get(live) ? workloadCharts(state, kind, objects.get(live)) : unavailable(objects, "Charts") || notice(`${title} does not exist.`),
+    kind.history && h("p", { class: "faint" }, `The charts show the revisions of ${title}, which are numbered apart from the release's.`),
   ];
 }
 
@@ -105,9 +107,10 @@ export function releasePage(state, namespace, name, shown) {
   if (!newest) return notice(`There is no release ${namespace}/${name} that you may read.`);
   let choices = choicesBySource.get(history);
   if (!choices || choices.shown !== shown) choicesBySource.set(history, choices = { shown, revision: shown, toggled: new Set() });
-  // The phase is the outcome of that revision's rollout. The services have the present state.
+  // The phase is the outcome of that revision's rollout, so it stays "Healthy" while services are down.
+  const phase = (newest.phase !== "Healthy" || isRemoved(newest)) && phaseBadge(newest);
   const heading = h("h2", null, "Release ", shown ? h("a", { href: releaseAddress(newest) }, qualified(newest)) : qualified(newest),
-    h("span", { class: "faint" }, `, revision ${newest.revision} `), phaseBadge(newest));
+    h("span", { class: "faint" }, `, revision ${newest.revision} `), phase);
   const revisions = section("revisions", revisionSection(state, history.value, choices));
   if (shown) return [section("head", heading, stale(history)), revisions];
   const status = releaseStatus(state, newest);
@@ -115,6 +118,8 @@ export function releasePage(state, namespace, name, shown) {
   return [
     section("head", heading, releaseActions(state, newest, status.value?.workloads || []), stale(history),
       newest.phase === "Failed" && notice(`Revision ${newest.revision} has failed: ${newest.message}`),
+      newest.phase === "Superseded" && history.value.hidden > 0
+        && notice(`A newer revision has objects that you may not read. This page shows revision ${newest.revision}, so its states may be wrong.`),
       isRemoved(newest) && h("p", null, "Only what it kept is left. A rollback brings it back.")),
     live ? live.summary : withoutStatus(status), revisions, live && live.history,
   ];
