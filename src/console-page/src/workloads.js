@@ -12,7 +12,9 @@ import { selects, workloadStatus } from "./status.js";
 
 const CHANGE_CAUSE = "kubernetes.io/change-cause";
 
-const images = (spec) => (spec?.jobTemplate?.spec || spec)?.template?.spec?.containers?.map((c) => c.image).join(", ");
+// `barque apply` pins each image to its digest.
+const withShortDigest = ({ image = "" }) => image.replace(/(@sha256:\w{12})\w+$/, "$1…");
+const images = (spec) => (spec?.jobTemplate?.spec || spec)?.template?.spec?.containers?.map(withShortDigest).join(", ");
 const revisionOf = (revision) => revision.revision ?? Number(revision.metadata.annotations?.["deployment.kubernetes.io/revision"] || 0);
 // A paused Deployment would take a new template and do nothing.
 const mayRollOut = (kind, object) => Boolean(kind.history) && !object.spec.paused && may("patch", kind, object.metadata);
