@@ -10,6 +10,7 @@ use futures::{SinkExt, StreamExt};
 use http::request::Parts;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use tokio::time::{Instant, timeout_at};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
@@ -20,6 +21,22 @@ use crate::upstream::Upstream;
 const LIFETIME: Duration = Duration::from_hours(1);
 /// The page sends nothing but a close frame.
 const MAX_INCOMING_BYTES: usize = 1024;
+/// A log arrives line by line, and a browser is slow at many small messages.
+const BATCH_LINGER: Duration = Duration::from_millis(10);
+const BATCH_BYTES: usize = 64 << 10;
+
+/// The next chunk of a body, with those that follow it closely. `None` at its end.
+async fn next_batch(response: &mut reqwest::Response) -> reqwest::Result<Option<Vec<u8>>> {
+    let Some(first) = response.chunk().await? else { return Ok(None) };
+    let (mut batch, deadline) = (first.to_vec(), Instant::now() + BATCH_LINGER);
+    while batch.len() < BATCH_BYTES
+        && let Ok(next) = timeout_at(deadline, response.chunk()).await
+        && let Some(chunk) = next?
+    {
+        batch.extend_from_slice(&chunk);
+    }
+    Ok(Some(batch))
+}
 
 /// Relays until the response ends, the page leaves, or the master is replaced.
 pub async fn relay(upstream: &Upstream, head: &Parts, connection: Upgraded) {
@@ -31,8 +48,8 @@ pub async fn relay(upstream: &Upstream, head: &Parts, connection: Upgraded) {
     let copy = async {
         let mut response = upstream.forward(&master, head, Vec::new(), LIFETIME).await.ok()?;
         outgoing.send(Message::text(response.status().as_u16().to_string())).await.ok()?;
-        while let Some(chunk) = response.chunk().await.ok()? {
-            outgoing.send(Message::Binary(chunk)).await.ok()?;
+        while let Some(batch) = next_batch(&mut response).await.ok()? {
+            outgoing.send(Message::binary(batch)).await.ok()?;
         }
         outgoing.close().await.ok()
     };
