@@ -231,6 +231,14 @@ async fn status_rights(cluster: &Cluster) {
         assert!(shown.contains(expected), "{shown}");
         assert_eq!(shown.contains("web-"), code == 200, "{shown}");
     }
+
+    // A Secret hides the newest revision, but not the state of what runs.
+    let objects = [deployment("web", 1, ""), deployment("hidden", 1, ""), object("v1/Secret", "key", json!({}))];
+    barque(cluster, namespace, "apply --release app", &objects).await.ok();
+    let status = client.request(Method::GET, &path).header("impersonate-user", "guest").send().await.unwrap();
+    let status = status.expect(200).json();
+    assert_eq!(status["workloads"][0]["state"], "healthy");
+    assert!(!status.to_string().contains("hidden"), "{status}");
 }
 
 /// Keeps out a failure that says only "exit code 1", and a log that whoever may list Pods can read.

@@ -127,7 +127,9 @@ impl Api {
         let pods = reader.pods(&found).await?;
         let live = Live::new(found, pods, reader.objects(&members, &ROUTES).await?);
         let nodes = reader.nodes(live.node_limit()).await;
-        let status = live.status(head.revision, &members, &workloads(&self.pipeline, &snapshot, head), &nodes);
+        // Only the newest revision has verdicts. If it is hidden, the user still gets those of what they may read.
+        let verdicts = workloads(&self.pipeline, &snapshot, revisions.last().unwrap_or(head));
+        let status = live.status(head.revision, &members, &verdicts, &nodes);
         self.plain_document(call, &json!(status))
     }
 }
