@@ -70,5 +70,5 @@ export async function act(state, title, send) {
 // Disabled while the page is stale: the user would act on a state that may be gone.
 export const button = (state, label, onclick) => h("button", { type: "button", "data-action": label, disabled: state.isStale, onclick }, label);
 
-export const patch = (kind, object, type, body, subresource = "") =>
-  json(`${apiPath(kind, object.metadata)}${subresource}?fieldManager=barque-console`, { method: "PATCH", type: `application/${type}-patch+json`, body });
+export const patch = (kind, object, type, body) =>
+  json(`${apiPath(kind, object.metadata)}?fieldManager=barque-console`, { method: "PATCH", type: `application/${type}-patch+json`, body });

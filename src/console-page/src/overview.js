@@ -7,7 +7,7 @@ import { DEPLOYMENTS, NODES, PODS, SERVICES, SLICES } from "./kinds.js";
 import { isReady, zoneOf } from "./nodes.js";
 import { byName, eventTable, latestEvents, podTable, unavailable } from "./parts.js";
 import { problemPanel } from "./problems.js";
-import { backendsOf } from "./services.js";
+import { backendsOf, lendsAddress } from "./services.js";
 import { groupBy, podStatus, workloadStatus } from "./status.js";
 import { UNKNOWN, bytes } from "./units.js";
 
@@ -43,7 +43,7 @@ function numbers(state, pods) {
     return h("a", { class: "number", href: `#/${page}` }, h("b", { id, class: isKnown && tone }, isKnown ? value : UNKNOWN), h("span", null, label));
   };
   const share = (kind, isWell, tone) => {
-    const all = state.watch(kind).list();
+    const all = state.watch(kind).list().filter((object) => !lendsAddress(object));
     const well = all.filter(isWell).length;
     return [`${well}/${all.length}`, well === all.length ? "good" : tone];
   };

@@ -2,8 +2,10 @@
 
 import { button, confirm, confirmByName, runTask } from "./actions.js";
 import { json, may } from "./api.js";
+import { describeLosses } from "./deletion-data.js";
 import { h } from "./dom.js";
 import { WORKLOADS, apiPath, qualified } from "./kinds.js";
+import { lossList } from "./manifest-view.js";
 import { notice } from "./parts.js";
 import { isRemoved, releasePath } from "./release-api.js";
 
@@ -79,17 +81,19 @@ function restart(state, title, workloads) {
   });
 }
 
-function scale(state, { title, live }, replicas) {
+// `live` has the workload's kind, namespace and name.
+export function scale(state, { title, live }, replicas) {
   const send = (more = "") => patchWorkload(live, `/scale?fieldManager=barque-console${more}`, { spec: { replicas } });
   const preview = async () => {
-    const [{ spec }] = await Promise.all([json(apiPath(kindOf(live), live)), send(DRY_RUN)]);
-    const deletesClaims = replicas < spec.replicas && spec.persistentVolumeClaimRetentionPolicy?.whenScaled === "Delete";
+    const [previous] = await Promise.all([json(apiPath(kindOf(live), live)), send(DRY_RUN)]);
+    const { spec } = previous;
+    const losses = await describeLosses([{ name: title, result: "configured", previous, object: { ...previous, spec: { ...spec, replicas } } }]);
     const isUnique = live.kind === "Deployment" && spec.template.metadata.annotations?.[UNIQUE];
     return {
-      name: deletesClaims && live.name,
+      name: losses.length > 0 && live.name,
       details: [
         h("p", null, `Its replicas change from ${spec.replicas} to ${replicas}.`),
-        deletesClaims && notice("Its policy deletes the claims of the replicas that go, and so their data."),
+        lossList(losses),
         Boolean(isUnique) && replicas > 1 && notice("This service never runs twice, so further replicas only wait. Set its replicas in the files instead."),
         h("p", null, "If the files set another number, the next ", h("code", null, "barque apply"), " reports a conflict: scale it back, or pass ",
           h("code", null, "--force-conflicts"), ". If they set none, it keeps this number."),

@@ -9,7 +9,7 @@ const ALL_PORTS = "barque.dev/all-ports";
 const ADDRESS_OF = "barque.dev/address-of";
 
 // Compose's `NAME-vip`, which only gives the Service `NAME` an address. Its port 9 is a placeholder.
-const lendsAddress = (service) => service.metadata.annotations?.[ALL_PORTS] !== undefined;
+export const lendsAddress = (service) => service.metadata.annotations?.[ALL_PORTS] !== undefined;
 
 // A link to an application; only text unless `url` is for HTTP or HTTPS.
 export const externalLink = (text, url) => (/^https?:\/\//.test(url || "") ? h("a", { href: url, target: "_blank", rel: "noopener noreferrer" }, text) : text);

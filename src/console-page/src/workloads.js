@@ -7,6 +7,7 @@ import { badge, h, table } from "./dom.js";
 import { DEPLOYMENTS, PODS, WORKLOADS, qualified } from "./kinds.js";
 import { logSection } from "./logs.js";
 import { byName, created, filtered, link, notice, objectPage, podTable, statusBadge, unavailable } from "./parts.js";
+import { scale } from "./release-actions.js";
 import { releaseAddress, releasesOf } from "./release-api.js";
 import { selects, workloadStatus } from "./status.js";
 
@@ -29,10 +30,9 @@ export function workloadList(state) {
 
 function actions(state, kind, object) {
   const name = qualified(object.metadata);
-  const scale = () => {
+  const scaleToInput = () => {
     const input = document.getElementById("replicas");
-    const replicas = input.valueAsNumber;
-    if (input.reportValidity()) act(state, `Scale ${name} to ${replicas}`, () => patch(kind, object, "merge", { spec: { replicas } }, "/scale"));
+    if (input.reportValidity()) scale(state, { title: name, live: { ...object.metadata, kind: kind.kind } }, input.valueAsNumber);
   };
   const restart = () => {
     const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString() };
@@ -41,7 +41,7 @@ function actions(state, kind, object) {
   return h("div", { class: "actions" },
     kind.scales && may("patch", kind, object.metadata, "scale") && [
       h("input", { type: "number", min: 0, required: true, id: "replicas", value: object.spec.replicas, "aria-label": "Replicas" }),
-      button(state, "Scale", scale),
+      button(state, "Scale", scaleToInput),
     ],
     mayRollOut(kind, object) && button(state, "Restart", () => act(state, `Restart ${name}`, restart)),
     object.spec.paused && badge("rollouts are paused", "warn"),

@@ -79,7 +79,7 @@ async fn the_application_is_shown(browser: &Browser) {
     visit(browser, "", &["Masters", "leader"]).await;
     browser.await_text("#findings", &["Problems"]).await;
     picture(browser, "overview").await;
-    visit(browser, "nodes", &["Zone east", "Zone west", "cores"]).await;
+    visit(browser, "nodes", &["Zone zone-1", "Zone zone-3", "cores"]).await;
     picture(browser, "nodes").await;
     visit(browser, "releases/shop/shop", &["revision 2", "healthy", "3/3", "orders", "Running"]).await;
     assert_eq!(browser.count("#release-addresses a[href^='http://'][href*=':8080']").await, 3);
@@ -138,9 +138,6 @@ spec:
 async fn the_console_outlasts_the_leaders_machine() {
     skip_unless!(browser::available(), "chromium with chromedriver");
     let Some(hosts) = Hosts::launch(Plan::new(&[Role::MasterAndNode; 3])).await else { return };
-    for (host, zone) in [("h1", "east"), ("h2", "middle"), ("h3", "west")] {
-        hosts.kubectl("h1").ok(&format!("label node {host} --overwrite topology.kubernetes.io/zone={zone}")).await;
-    }
     for (version, samples) in [("1.4", CHART_SAMPLES), ("1.5", 2 * CHART_SAMPLES)] {
         deploy(&hosts, version).await;
         await_samples(&hosts, samples).await;

@@ -148,6 +148,29 @@ async fn deletes_a_claim_only_by_name(browser: &Browser, client: &Client) {
     .await;
 }
 
+async fn scales_away_claims_only_by_name(browser: &Browser, client: &Client) {
+    let sets = "/apis/apps/v1/namespaces/pasted/statefulsets";
+    let labels = json!({"app": "queue"});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    let pod = json!({"nodeSelector": {"place": "nowhere"}, "containers": [{"name": "main", "image": "none"}]});
+    let set = json!({
+        "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "queue"},
+        "spec": {
+            "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod},
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
+            "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"},
+        },
+    });
+    let _ = client.post(sets, &set).await.unwrap().expect(201);
+    visit(browser, "workloads/statefulsets/pasted/queue", &["queue-0", "Scale"]).await;
+    browser.await_text("[data-action=Scale]", &[]).await;
+    browser.script("document.getElementById('replicas').value = 0").await;
+    press(browser, "[data-action=Scale]:enabled").await;
+    browser.await_text("dialog[open]", &["Claim pasted/data-queue-0", "Type queue"]).await;
+    browser.click("#cancel").await;
+    assert_eq!(read(client, &format!("{sets}/queue")).await["spec"]["replicas"], 1);
+}
+
 pub async fn run(scene: &Scene<'_>) {
     let (browser, client) = (scene.browser, scene.client);
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
@@ -160,6 +183,7 @@ pub async fn run(scene: &Scene<'_>) {
     paste(browser, "# a draft").await;
     deletes_a_config_map(browser, client).await;
     deletes_a_claim_only_by_name(browser, client).await;
+    scales_away_claims_only_by_name(browser, client).await;
     open_form(browser).await;
     assert_eq!(browser.script(&format!("return {CODE_MIRROR}.getValue()")).await, "# a draft");
 
