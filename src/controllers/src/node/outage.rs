@@ -4,6 +4,11 @@
 //! Doubt favours the Pods: nodes route around a dead machine by themselves, but
 //! nothing makes up for endpoints that were removed in error.
 //!
+//! A leader change can look like an outage: a new leader has heartbeats only from gossip,
+//! and agents take seconds to find it. Unless more than that speaks for an outage, a
+//! machine that the probes show down is not waited for. After a real one it is: the
+//! probes of live machines may have failed too, and their links return one by one.
+//!
 //! Nothing is stored. A new leader recognizes a spared node by its ready Pods.
 
 use std::collections::HashSet;
@@ -41,6 +46,8 @@ pub struct OutageGuard {
     recovery_ends: Duration,
     last_pass: Option<Duration>,
     was_isolated: bool,
+    /// Since nodes have been spared, there was an outage that no leader change explains.
+    is_confirmed: bool,
 }
 
 /// A node that is late, and not known to be lost.
@@ -95,9 +102,16 @@ impl OutageGuard {
         let has_stalled = gap.is_some_and(|gap| gap > options.monitor_period + options.monitor_grace / 2);
         // No leader was listening for a part of its silence.
         let was_unwatched = |node: &Late| has_stalled || (gap.is_none() && node.silence > options.monitor_grace);
+        self.is_confirmed =
+            (self.is_confirmed && !was_spared.is_empty()) || (is_outage && !is_explained_by_takeover(ears, &late));
+        // Its Pods would not be marked any sooner, and until then the probes may get through again.
+        let may_trust_probes = !self.is_confirmed && ears.leading_for >= ears.takeover_grace;
+        let is_dead = |node: &Late| {
+            may_trust_probes && node.silence > options.monitor_grace && ears.liveness.is_down(node.name())
+        };
         let is_spared = |node: &&Late| {
             is_outage
-                || was_spared.contains(node.name())
+                || (was_spared.contains(node.name()) && !is_dead(node))
                 || (was_unwatched(node) && !ears.liveness.is_down(node.name()))
         };
         if !barque_faults::bug(Bug::MassEviction) {
@@ -118,6 +132,13 @@ impl OutageGuard {
         let overdue = late.iter().filter(|node| node.silence > options.monitor_grace).map(Late::name);
         self.lost.extend(overdue.filter(|name| !self.spared.contains(*name)).cloned());
     }
+}
+
+/// Whether all late nodes but one may only be looking for a new leader. The one may be the former leader's machine.
+fn is_explained_by_takeover(ears: &Ears, late: &[Late]) -> bool {
+    let longest_silence = ears.options.monitor_grace + ears.takeover_grace;
+    let unexplained = late.iter().filter(|node| node.silence > longest_silence || ears.liveness.is_down(node.name()));
+    ears.leading_for < ears.takeover_grace && unexplained.count() <= 1
 }
 
 /// Whether an earlier leader has left nothing to spare on a node.

@@ -1,6 +1,7 @@
 //! Pods stay ready through outages of the control plane, and not on dead nodes.
 
 use barque_api::member::MASTER_ADDRESS;
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -131,8 +132,10 @@ fn nodes_that_were_lost_earlier_make_no_majority() {
     }
 }
 
-/// Reports the machine of every silent node as down.
-struct Probed(Arc<dyn Liveness>);
+/// The nodes whose machines fail their probes while they are silent. Of the others, nothing is known.
+type Failing = Arc<Mutex<Vec<&'static str>>>;
+
+struct Probed(Arc<dyn Liveness>, Failing);
 
 impl Liveness for Probed {
     fn last_seen(&self, node: &str) -> Option<Duration> {
@@ -144,20 +147,35 @@ impl Liveness for Probed {
     }
 
     fn down_for(&self, node: &str) -> Option<Duration> {
-        self.last_seen(node).filter(|age| *age > Duration::from_secs(2))
+        self.last_seen(node).filter(|age| *age > Duration::from_secs(2) && self.1.lock().iter().any(|it| **it == *node))
     }
 }
 
+/// The machine of every silent node is down.
 pub(super) fn probed(nodes: usize, masters: usize) -> Cluster {
-    let cluster = Cluster::with_liveness(|indexes, liveness| {
-        let ears: Arc<dyn Liveness> = Arc::new(Probed(Arc::clone(liveness) as _));
-        let options = NodeLifecycleOptions { replace_after: Some(Duration::from_secs(15)), ..Default::default() };
+    let options = NodeLifecycleOptions { replace_after: Some(Duration::from_secs(15)), ..Default::default() };
+    populate(with_probes(options, Arc::new(Mutex::new(NAMES.to_vec()))), nodes, masters)
+}
+
+/// With a grace of 4 s, a node is late after 2.7 s, and a spared one is awaited for 12 s.
+fn tuned(nodes: usize, masters: usize, failing: &[&'static str]) -> (Cluster, Failing) {
+    let options = NodeLifecycleOptions {
+        monitor_grace: Duration::from_secs(4),
+        replace_after: Some(Duration::from_secs(5)),
+        ..Default::default()
+    };
+    let failing = Arc::new(Mutex::new(failing.to_vec()));
+    (populate(with_probes(options, Arc::clone(&failing)), nodes, masters), failing)
+}
+
+fn with_probes(options: NodeLifecycleOptions, failing: Failing) -> Cluster {
+    Cluster::with_liveness(move |indexes, liveness| {
+        let ears: Arc<dyn Liveness> = Arc::new(Probed(Arc::clone(liveness) as _, Arc::clone(&failing)));
         vec![
             Arc::new(NodeLifecycleController::new(options.clone(), Arc::clone(&ears), Arc::clone(indexes))) as _,
-            Arc::new(TaintEvictionController::new(options, ears, Arc::clone(indexes))) as _,
+            Arc::new(TaintEvictionController::new(options.clone(), ears, Arc::clone(indexes))) as _,
         ]
-    });
-    populate(cluster, nodes, masters)
+    })
 }
 
 #[test]
@@ -167,6 +185,72 @@ fn a_new_leader_does_not_wait_long_for_a_machine_that_is_down() {
     cluster.new_leader();
     pass(&mut cluster, 5, &NAMES[..2]);
     assert_eq!(disturbed(&cluster), "n3");
+}
+
+/// Keeps out a wait of three more graces for the former leader's machine.
+#[test]
+fn survivors_that_are_late_for_a_new_leader_do_not_spare_a_machine_that_is_down() {
+    for heard in [0, 1] {
+        let (mut cluster, _) = tuned(3, 3, &["n3"]);
+        // The last gossip was a second old, and so were the heartbeats in it.
+        cluster.advance(Duration::from_secs(2));
+        cluster.new_leader();
+        pass(&mut cluster, 1, &NAMES[..heard]);
+        pass(&mut cluster, 2, &NAMES[..2]);
+        assert_eq!(disturbed(&cluster), "", "{heard} heard at first");
+        pass(&mut cluster, 1, &NAMES[..2]);
+        assert_eq!(disturbed(&cluster), "n3", "{heard} heard at first");
+        pass(&mut cluster, 2, &NAMES[..2]);
+        assert_eq!((evicted(&cluster), disturbed(&cluster).as_str()), (1, "n3"), "{heard} heard at first");
+    }
+}
+
+/// Only the masters' nodes are heard for some seconds before and after a leader change. Then all but the last return.
+#[test]
+fn the_last_node_is_awaited_unless_only_a_leader_change_spoke_for_an_outage_and_it_is_down() {
+    for (case, nodes, masters, failing, before, after) in [
+        ("no probe ever got through", 3, 0, vec![], 2, 1),
+        ("the only node", 1, 0, vec!["n1"], 2, 60),
+        ("both nodes fail their probes", 2, 0, vec!["n1", "n2"], 2, 2),
+        ("both workers fail their probes", 5, 3, vec!["n4", "n5"], 2, 2),
+        ("no node is heard for long", 3, 0, vec!["n3"], 2, 60),
+        ("the isolation outlasts the takeover", 5, 3, vec!["n5"], 2, 5),
+        ("the isolation is older than the takeover", 5, 3, vec!["n5"], 9, 1),
+    ] {
+        let (mut cluster, _) = tuned(nodes, masters, &failing);
+        pass(&mut cluster, before, &NAMES[..masters]);
+        cluster.new_leader();
+        pass(&mut cluster, after, &NAMES[..masters]);
+        pass(&mut cluster, 12, &NAMES[..nodes - 1]);
+        assert_eq!(disturbed(&cluster), "", "{case}");
+    }
+}
+
+#[test]
+fn a_machine_that_responds_again_during_the_takeover_stays_spared() {
+    let (mut cluster, failing) = tuned(3, 3, &["n3"]);
+    cluster.advance(Duration::from_secs(2));
+    cluster.new_leader();
+    pass(&mut cluster, 1, &[]);
+    pass(&mut cluster, 2, &NAMES[..2]);
+    failing.lock().clear();
+    pass(&mut cluster, 10, &NAMES[..2]);
+    assert_eq!(disturbed(&cluster), "");
+}
+
+/// The probes stall with the leader, so their verdict comes after its first pass.
+#[test]
+fn after_a_stall_the_probes_end_the_wait_only_if_most_nodes_were_heard_at_once() {
+    for (heard, expected) in [(2, "n3"), (0, "")] {
+        let (mut cluster, failing) = tuned(3, 0, &[]);
+        cluster.advance(Duration::from_secs(15));
+        pass(&mut cluster, 1, &NAMES[..heard]);
+        pass(&mut cluster, 1, &NAMES[..2]);
+        assert_eq!(disturbed(&cluster), "", "{heard} heard at once");
+        failing.lock().push("n3");
+        pass(&mut cluster, 5, &NAMES[..2]);
+        assert_eq!(disturbed(&cluster), expected, "{heard} heard at once");
+    }
 }
 
 #[test]

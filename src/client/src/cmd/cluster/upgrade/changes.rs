@@ -524,6 +524,17 @@ pub const CHANGES: &[Change] = &[
         remedy: Sentence::text("to evict one sooner, give it a shorter toleration for node.kubernetes.io/unreachable"),
     },
     Change {
+        code: "DeadMachinesNotAwaited",
+        from: UP_TO_0_5,
+        when: |_| true,
+        scope: Scope::Cluster,
+        effect: Sentence::text(
+            "After a leader change or a stall, a machine that has stopped responding to probes no longer gets \
+             three more grace periods, unless there was an outage.",
+        ),
+        remedy: Sentence::text("to give silent machines more time, raise timings.nodeGraceMs"),
+    },
+    Change {
         code: "ReplacementBackoff",
         from: UP_TO_0_5,
         when: |_| true,

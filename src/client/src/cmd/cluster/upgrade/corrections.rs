@@ -17,6 +17,7 @@ const EXEMPT: &str = "
 /// The other rows that a cluster cannot decline, each with what went wrong in the release before it.
 const CORRECTIONS: &[(&str, &str)] = &[
     ("PinnedPodsWait", "a dead node's Pod was evicted although its replacement could only return there, without end"),
+    ("DeadMachinesNotAwaited", "a leader change kept a dead machine's Pods ready for three more grace periods"),
     ("ReplacementBackoff", "a workload whose Pods were lost at once created new ones as fast as they could be written"),
     ("EarlierComposeData", "a running Compose project's first apply started it with empty volumes, and succeeded"),
     (
