@@ -72,7 +72,7 @@ COMPARISONS := $(HOME)/.cache/barque/comparisons
 KUBERNETES_VERSION := 1.34.3
 KUBERNETES_PREFIX := $(HOME)/.cache/barque/kubernetes-$(KUBERNETES_VERSION)
 export KUBERNETES ?= $(KUBERNETES_PREFIX)/bin
-# The etcd of `make bench`, 3.5.13 or newer: Debian trixie's, or a program of yours.
+# The etcd of `make bench` and `bench-peers`, 3.5.13 or newer: Debian trixie's, or a program of yours.
 ETCD_PREFIX := $(HOME)/.cache/barque/etcd-trixie
 ETCD ?= $(ETCD_PREFIX)/usr/bin/etcd
 # The Nomad of `make bench-peers`: conda-forge's, or a program of yours.
@@ -555,11 +555,12 @@ bench-network: packages ## Measure the Pod network against hand-made VXLAN and W
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) $(BENCH) network $(ARGS)
 
-bench-peers: packages ## Measure against Swarm and Nomad on three test hosts, as root (ARGS="--systems barque --rounds 1")
+bench-peers: packages kubernetes etcd ## Measure against Kubernetes, Swarm and Nomad on three test hosts, as root (ARGS="--systems barque --rounds 1")
 	$(call conda,$(NOMAD),nomad=$(NOMAD_VERSION),$(NOMAD_PREFIX),Nomad: NOMAD=PROGRAM)
+	@$(call need,containernetworking-plugins curl jq)
 	$(call compile,--bin barque --bin barque-bench)
 	$(SUDO) env BARQUE_BIN=$(BARQUE) BARQUE_CLIENTS=$(BARQUE_CLIENTS) BARQUE_FETCH=1 NOMAD=$(NOMAD) \
-	  DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 $(BENCH) peers $(ARGS)
+	  KUBERNETES=$(KUBERNETES) ETCD=$(ETCD) DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 $(BENCH) peers $(ARGS)
 
 bench-node: packages ## Measure an agent's Pod starts, idle cost and leaks, as root (ARGS="--pods 30 --churn 200" is shorter)
 	$(call compile,--bin barque --bin barque-bench)

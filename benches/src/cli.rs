@@ -58,7 +58,7 @@ enum Command {
     Network(crate::network::Arguments),
     /// One agent: Pod start time, the cost of quiet Pods, and leaks, on a test host (needs root).
     Node(crate::agent::Arguments),
-    /// Barque, Swarm and Nomad on three test hosts: starts, a rolling update, idle cost and a power cut (needs root).
+    /// Barque, Kubernetes, Swarm and Nomad on test hosts: starts, an update, idle cost and a power cut (needs root).
     Peers(crate::peers::Arguments),
     /// The time to restore a lost cluster on a new test host (needs root).
     Restore(crate::restore::Arguments),

@@ -1,30 +1,18 @@
-//! Barque: a workload is a Deployment, and `web` has a Service.
+//! Barque: a master and an agent on each host.
 
-use barque_tests::docker::IMAGE;
+use barque_tests::eventually;
 use barque_tests::hosts::{Hosts, Plan, Role};
-use barque_tests::{Client, ClientError, Response, eventually};
-use http::Method;
-use serde_json::{Value, json};
 
-use super::system::{HOSTS, PORT, Program, Settings, System, Workload};
-use super::{Arguments, markers};
+use super::Arguments;
+use super::api::{Api, CORE};
+use super::system::{HOSTS, Settings, System, Workload};
 
-const CORE: &str = "/api/v1/namespaces/default";
-const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const TUNED_MASTER: &str = "timings: {nodeGraceMs: 4000}";
 const TUNED_CLUSTER: [&str; 2] = ["failover.replaceAfterSeconds=5", "failover.terminationDelayMs=500"];
 
 pub struct Barque {
     hosts: Hosts,
-    clients: [Client; 3],
-    settings: Settings,
-}
-
-impl Barque {
-    async fn apply(&self, path: &str, object: Value) -> Result<(), String> {
-        let request = self.clients[0].request(Method::PATCH, &format!("{path}?fieldManager=bench"));
-        succeeded(request.body("application/apply-patch+yaml", object.to_string()).send().await)
-    }
+    api: Api,
 }
 
 impl System for Barque {
@@ -41,7 +29,8 @@ impl System for Barque {
         }
         let account = format!("{CORE}/serviceaccounts/default");
         eventually("the namespace takes Pods", || hosts.get(&account)).await;
-        Ok(Self { clients: HOSTS.map(|host| hosts.client(host)), hosts, settings })
+        let api = Api { clients: HOSTS.map(|host| hosts.client(host)), settings, web_host: "web", pre_stop: None };
+        Ok(Self { hosts, api })
     }
 
     fn hosts(&self) -> &Hosts {
@@ -49,33 +38,11 @@ impl System for Barque {
     }
 
     async fn deploy(&self, workload: &Workload) -> Result<(), String> {
-        let (name, labels) = (&workload.name, json!({"app": workload.name}));
-        let mut container = json!({
-            "name": "main", "image": IMAGE, "command": workload.command(&format!("web:{PORT}")),
-            "volumeMounts": [{"name": "markers", "mountPath": "/markers"}],
-        });
-        if workload.program == Program::Web {
-            container["readinessProbe"] = json!({"httpGet": {"port": PORT}, "periodSeconds": 1});
-            let spec = json!({"selector": labels, "ports": [{"port": PORT}]});
-            let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
-            self.apply(&format!("{CORE}/services/{name}"), service).await?;
-        }
-        let volume = json!({"name": "markers", "hostPath": {"path": markers::DIRECTORY}});
-        let pod = json!({"containers": [container], "volumes": [volume]});
-        let mut spec = json!({
-            "replicas": workload.replicas, "selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels}, "spec": pod},
-        });
-        if self.settings == Settings::Tuned {
-            spec["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%", "maxUnavailable": 0}});
-        }
-        let deployment =
-            json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec});
-        self.apply(&format!("{DEPLOYMENTS}/{name}"), deployment).await
+        self.api.deploy(workload).await
     }
 
     async fn remove(&self, workload: &Workload) -> Result<(), String> {
-        succeeded(self.clients[0].delete(&format!("{DEPLOYMENTS}/{}", workload.name)).await)
+        self.api.remove(workload).await
     }
 
     async fn leader(&self) -> Result<String, String> {
@@ -83,13 +50,6 @@ impl System for Barque {
     }
 
     async fn write(&self, host: &str, name: &str) -> Result<(), String> {
-        let (_, client) = HOSTS.iter().zip(&self.clients).find(|(known, _)| **known == host).ok_or("no such host")?;
-        let object = json!({"metadata": {"name": name}, "data": {"key": "value"}});
-        succeeded(client.post(&format!("{CORE}/configmaps"), &object).await)
+        self.api.write(host, name).await
     }
-}
-
-fn succeeded(response: Result<Response, ClientError>) -> Result<(), String> {
-    let response = response.map_err(|error| error.to_string())?;
-    if response.status.is_success() { Ok(()) } else { Err(response.text()) }
 }

@@ -1,7 +1,10 @@
-//! Barque, Swarm and Nomad on the same three test hosts, in what their users feel. `benches/README.md` has the method.
+//! Barque, Kubernetes, Swarm and Nomad on three test hosts each, in what their users feel.
+//! `benches/README.md` has the method.
 
+mod api;
 mod barque;
 mod docker;
+mod kubernetes;
 mod markers;
 mod nomad;
 mod round;
@@ -26,6 +29,8 @@ enum Name {
     Barque,
     /// A second cluster of Barque, which shows the method's noise.
     BarqueAgain,
+    /// Kubernetes with containerd and routed Pods, without DNS or Pod cgroups.
+    Kubernetes,
     /// Swarm with all containers on an overlay network.
     SwarmOverlay,
     /// Swarm with the containers that start and idle on each host's own bridge.
@@ -40,6 +45,7 @@ impl Name {
         match self {
             Self::Barque => "Barque",
             Self::BarqueAgain => "Barque again",
+            Self::Kubernetes => "Kubernetes",
             Self::SwarmOverlay => "Swarm, overlay",
             Self::Swarm => "Swarm",
             Self::Nomad => "Nomad",
@@ -50,6 +56,7 @@ impl Name {
     async fn launch(self, settings: Settings, arguments: &Arguments) -> Result<Box<dyn Contender>, String> {
         match self {
             Self::Barque | Self::BarqueAgain => round::launch::<barque::Barque>(settings, arguments).await,
+            Self::Kubernetes => round::launch::<kubernetes::Kubernetes>(settings, arguments).await,
             Self::SwarmOverlay => round::launch::<swarm::Swarm<true>>(settings, arguments).await,
             Self::Swarm => round::launch::<swarm::Swarm<false>>(settings, arguments).await,
             Self::Nomad => round::launch::<nomad::Nomad>(settings, arguments).await,
@@ -62,7 +69,7 @@ impl Name {
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// The systems.
-    #[arg(long, value_delimiter = ',', default_value = "barque,swarm-overlay,swarm,nomad,docker")]
+    #[arg(long, value_delimiter = ',', default_value = "barque,kubernetes,swarm-overlay,swarm,nomad,docker")]
     systems: Vec<Name>,
     /// Their settings.
     #[arg(long, value_delimiter = ',', default_value = "defaults,tuned")]
@@ -118,6 +125,10 @@ pub async fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Strin
     let (mut table, mut failures) = (Table::new(arguments), Vec::new());
     if arguments.systems.contains(&Name::Nomad) {
         report.add("nomad", json!(crate::environment::version(&arguments.nomad.to_string_lossy())));
+    }
+    if arguments.systems.contains(&Name::Kubernetes) {
+        // A missing program fails its own column, and not the others.
+        report.add("kubernetes", json!(kubernetes::versions().ok()));
     }
     for round in 1..=arguments.rounds {
         for (turn, &settings) in arguments.settings.iter().enumerate() {

@@ -61,7 +61,7 @@ pub struct Sample {
     pub figures: BTreeMap<Figure, f64>,
     /// The idle figures by process name.
     programs: BTreeMap<String, Usage>,
-    /// Of each host.
+    /// Of each host with Docker.
     engines: Vec<Engine>,
 }
 
@@ -130,10 +130,12 @@ pub async fn launch<S: System + 'static>(
     let finished = vec![Workload::new("warm-up", HOSTS.len(), Program::Sleep)];
     let mut round =
         Round { system, markers, limit, many, finished, single_starts: Vec::new(), sample: Sample::default() };
-    round.prepare(&round.finished[0]).await?;
-    for host in HOSTS {
-        let engine = Engine::of(round.system.hosts(), host).await;
-        round.sample.engines.push(engine);
+    round.prepare(&round.finished[0]).await.map_err(|error| round.system.explain(error))?;
+    if S::HAS_DOCKER {
+        for host in HOSTS {
+            let engine = Engine::of(round.system.hosts(), host).await;
+            round.sample.engines.push(engine);
+        }
     }
     Ok(Box::new(round))
 }
@@ -141,17 +143,8 @@ pub async fn launch<S: System + 'static>(
 impl<S: System> Contender for Round<S> {
     fn take(&mut self, step: Step) -> LocalBoxFuture<'_, Result<(), String>> {
         async move {
-            match step {
-                Step::Rest(time) => sleep(time).await,
-                Step::StartOne => self.start_one().await?,
-                Step::Update if S::IS_CLUSTER => self.update().await?,
-                Step::Clear => self.remove(&self.finished).await?,
-                Step::StartMany => self.start_many().await?,
-                Step::Idle(time) => self.idle(time).await?,
-                Step::PowerCut if S::IS_CLUSTER => self.cut_power(&self.many.clone()).await?,
-                Step::Update | Step::PowerCut => {}
-            }
-            Ok(())
+            let result = self.perform(step).await;
+            result.map_err(|error| self.system.explain(error))
         }
         .boxed_local()
     }
@@ -162,6 +155,20 @@ impl<S: System> Contender for Round<S> {
 }
 
 impl<S: System> Round<S> {
+    async fn perform(&mut self, step: Step) -> Result<(), String> {
+        match step {
+            Step::Rest(time) => sleep(time).await,
+            Step::StartOne => self.start_one().await?,
+            Step::Update if S::IS_CLUSTER => self.update().await?,
+            Step::Clear => self.remove(&self.finished).await?,
+            Step::StartMany => self.start_many().await?,
+            Step::Idle(time) => self.idle(time).await?,
+            Step::PowerCut if S::IS_CLUSTER => self.cut_power(&self.many.clone()).await?,
+            Step::Update | Step::PowerCut => {}
+        }
+        Ok(())
+    }
+
     fn record(&mut self, figure: Figure, time: Option<Duration>) {
         self.sample.figures.insert(figure, seconds(time));
     }

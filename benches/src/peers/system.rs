@@ -63,6 +63,8 @@ impl Workload {
 pub trait System: Sized {
     /// Whether it can update workloads and survive the loss of a host.
     const IS_CLUSTER: bool = true;
+    /// Whether its hosts run Docker.
+    const HAS_DOCKER: bool = true;
 
     /// Boots new hosts, and returns once all of them take containers.
     async fn launch(settings: Settings, arguments: &Arguments) -> Result<Self, String>;
@@ -84,4 +86,9 @@ pub trait System: Sized {
 
     /// Stores a small new object through that host's API.
     async fn write(&self, host: &str, name: &str) -> Result<(), String>;
+
+    /// Adds what may show the cause of an error, such as logs, which go with the hosts.
+    fn explain(&self, error: String) -> String {
+        error
+    }
 }

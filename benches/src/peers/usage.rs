@@ -1,4 +1,4 @@
-//! The CPU time and memory of all processes on the hosts: the system's, Docker's and the containers'.
+//! The CPU time and memory of all processes on the hosts: the system's, its container runtime's and the containers'.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
