@@ -8,6 +8,7 @@ use std::sync::Arc;
 use barque_api::Object;
 use barque_api::object::texts;
 use barque_store::Snapshot;
+use http::HeaderValue;
 use rustc_hash::FxHashMap;
 use serde_json::Value;
 
@@ -38,6 +39,11 @@ const MAX_QUEUES: i64 = 10_000_000;
 /// Queues that are kept in memory at most.
 const MAX_REAL_QUEUES: usize = 4_096;
 
+/// A uid as a header's value. Every response has two, so they are made once.
+pub(crate) fn uid_header(uid: &str) -> HeaderValue {
+    HeaderValue::from_str(uid).unwrap_or(HeaderValue::from_static(""))
+}
+
 /// What a request belongs to.
 pub(super) struct Flow<'a> {
     /// The level, `None` when it is exempt.
@@ -46,6 +52,8 @@ pub(super) struct Flow<'a> {
     pub schema_name: Arc<str>,
     pub level_uid: Arc<str>,
     pub schema_uid: Arc<str>,
+    /// The schema's uid, and the level's.
+    pub headers: [HeaderValue; 2],
     /// What sets the schema's flows apart.
     pub distinguisher: Distinguisher,
     /// The same for requests of one flow.
@@ -54,6 +62,7 @@ pub(super) struct Flow<'a> {
 
 struct Level {
     uid: Arc<str>,
+    header: HeaderValue,
     /// `None` for exempt levels.
     share: Option<Share>,
 }
@@ -79,6 +88,7 @@ impl Distinguisher {
 struct Schema {
     name: Arc<str>,
     uid: Arc<str>,
+    header: HeaderValue,
     precedence: i64,
     level: Arc<str>,
     distinguisher: Distinguisher,
@@ -205,6 +215,7 @@ fn schema(object: &Object) -> Schema {
     Schema {
         name: Arc::from(object.name()),
         uid: Arc::from(object.uid()),
+        header: uid_header(object.uid()),
         precedence: integer(spec, &["matchingPrecedence"], DEFAULT_PRECEDENCE),
         level: Arc::from(text(spec, &["priorityLevelConfiguration", "name"])),
         distinguisher,
@@ -230,6 +241,7 @@ fn mandatory(name: &str, precedence: i64, groups: &[&str], distinguisher: Distin
     Schema {
         name: Arc::from(name),
         uid: Arc::from(""),
+        header: uid_header(""),
         precedence,
         level: Arc::from(name),
         distinguisher,
@@ -314,7 +326,8 @@ impl Config {
                     borrowable: claim.borrowing_percent.map(|percent| part(nominal, percent.max(0))),
                     queueing: claim.queueing,
                 };
-                (claim.name, Level { uid: claim.uid, share: (!claim.exempt).then_some(share) })
+                let header = uid_header(&claim.uid);
+                (claim.name, Level { uid: claim.uid, header, share: (!claim.exempt).then_some(share) })
             })
             .collect();
         Self { schemas, levels }
@@ -354,6 +367,7 @@ impl Config {
                 level_name,
                 level_uid: Arc::clone(&none),
                 schema_uid: none,
+                headers: ["", ""].map(uid_header),
                 distinguisher: Distinguisher::None,
                 hash: 0,
             };
@@ -367,6 +381,7 @@ impl Config {
             schema_name: Arc::clone(&schema.name),
             level_uid: Arc::clone(&level.uid),
             schema_uid: Arc::clone(&schema.uid),
+            headers: [schema.header.clone(), level.header.clone()],
             distinguisher: schema.distinguisher,
             hash: hasher.finish(),
         }

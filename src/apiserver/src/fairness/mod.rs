@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use barque_api::{Reason, StatusError};
 use barque_store::{Revision, Snapshot};
-use http::Uri;
+use http::{HeaderValue, Uri};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -44,6 +44,7 @@ use tokio::time::Instant;
 
 use crate::auth::{Attributes, User};
 use crate::http::Counted;
+pub(crate) use config::uid_header;
 use config::{Config, Flow};
 pub use config::{FLOW_SCHEMAS, PRIORITY_LEVELS};
 use drops::{Dropped, Drops};
@@ -199,6 +200,8 @@ pub struct Permit {
     since: Instant,
     /// Time in the queue.
     pub(crate) waited: Duration,
+    /// The two uids, for the response.
+    pub(crate) headers: Option<[HeaderValue; 2]>,
     _counted: Counted,
     /// Uid of the FlowSchema, "" while there is none.
     pub flow_schema: Arc<str>,
@@ -275,10 +278,8 @@ impl Fairness {
     }
 
     /// The uids of the FlowSchema and the priority level of a request that needs no seat.
-    pub(crate) fn flow_of(&self, user: &User, request: &Attributes, snapshot: &Snapshot) -> (Arc<str>, Arc<str>) {
-        let config = self.config(snapshot);
-        let flow = config.classify(user, request);
-        (flow.schema_uid, flow.level_uid)
+    pub(crate) fn flow_of(&self, user: &User, request: &Attributes, snapshot: &Snapshot) -> [HeaderValue; 2] {
+        self.config(snapshot).classify(user, request).headers
     }
 
     /// Holds a refusal back until then, unless too many are.
@@ -351,6 +352,7 @@ impl Fairness {
             held,
             since,
             waited,
+            headers: Some(flow.headers),
             _counted: counted,
             flow_schema: flow.schema_uid,
             priority_level: flow.level_uid,

@@ -120,7 +120,7 @@ pub(super) async fn handle(api: Arc<Api>, request: Request<Body>) -> Response<Bo
     if let Some(trail) = trail {
         response = record::finish(&api, trail, response, panicked, private).await;
     }
-    record::mark(&mut response, &audit_id, subject.flow.as_ref());
+    record::mark(&mut response, audit_id, subject.flow.take());
     response.headers_mut().entry(CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-cache, private") });
     if let Some(span) = &mut span {
         end_span(span, &subject, &response);
@@ -287,8 +287,8 @@ impl Api {
         let snapshot = self.pipeline.store().view().snapshot();
         let stored = record::stored(self, &asked, &route, &query, &snapshot);
         let permit = self.fairness.admit(&user, &asked, &parts.uri, stored, snapshot).await;
-        let permit = permit.map_err(|refused| self.no_seat(refused, &query, &asked, subject))?;
-        subject.flow = Some((Arc::clone(&permit.flow_schema), Arc::clone(&permit.priority_level)));
+        let mut permit = permit.map_err(|refused| self.no_seat(refused, &query, &asked, subject))?;
+        subject.flow = permit.headers.take();
         subject.waited = permit.waited;
         let _counted = self.metrics.work(&parts.method);
         let listener = Listener::of(&mut parts, &asked)?;
@@ -329,7 +329,7 @@ impl Api {
     /// What becomes of a request that fairness refuses. Its client is told well
     /// before it would give up.
     fn no_seat(&self, refused: Refused, query: &Query, asked: &Attributes, subject: &mut Subject) -> Failure {
-        subject.flow = Some((refused.flow_schema, refused.priority_level));
+        subject.flow = Some([&*refused.flow_schema, &*refused.priority_level].map(crate::fairness::uid_header));
         subject.is_refused = true;
         let most = self.options.request_timeout;
         let within = record::limit(most, query, asked).ok().flatten().unwrap_or(most);

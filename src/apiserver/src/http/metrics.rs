@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -128,7 +128,7 @@ pub(super) struct Subject {
     /// What the request says about a dry run.
     pub dry_run: &'static str,
     /// Uids of the flow schema and the priority level that it fell under.
-    pub flow: Option<(Arc<str>, Arc<str>)>,
+    pub flow: Option<[HeaderValue; 2]>,
     /// Time in a priority level's queue and in admission webhooks, which is not the server's own.
     pub waited: Duration,
     /// It got no seat.

@@ -47,17 +47,14 @@ pub(super) fn audit_id(api: &Api, headers: &HeaderMap) -> String {
 }
 
 /// Adds the headers that every answer carries.
-pub(super) fn mark(response: &mut Response<Body>, audit_id: &str, flow: Option<&(Arc<str>, Arc<str>)>) {
+pub(super) fn mark(response: &mut Response<Body>, audit_id: String, flow: Option<[HeaderValue; 2]>) {
     let headers = response.headers_mut();
-    let mut add = |name: &HeaderName, text: &str| {
-        if let Ok(value) = HeaderValue::from_str(text) {
-            headers.insert(name.clone(), value);
-        }
-    };
-    add(&AUDIT_ID, audit_id);
-    if let Some((schema, level)) = flow {
-        add(&FLOW_SCHEMA, schema);
-        add(&PRIORITY_LEVEL, level);
+    if let Ok(value) = HeaderValue::try_from(audit_id) {
+        headers.insert(&AUDIT_ID, value);
+    }
+    if let Some([schema, level]) = flow {
+        headers.insert(&FLOW_SCHEMA, schema);
+        headers.insert(&PRIORITY_LEVEL, level);
     }
 }
 
