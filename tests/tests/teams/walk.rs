@@ -29,7 +29,7 @@ const OUT_OF_REACH: &str = "access acme-hosts acme-namespace acme-state agent-la
     compose-images container delete-on dial-out enforce-size epoch from-setting grace-seconds hosts image-id lingers \
     load-balancer LoadBalancer machine masters max-hosts max-old-backups move named-users namespace nfs nfs-data \
     current-copy memory-cgroup ca-hash rbd rbd-claim rbd-epoch rbd-fsid rbd-image rbd-image-id secret-variables \
-    nfs-volumes node node-local node-local-data pod PortInUse probe-variables proof restore sandbox spec-hash start-time \
+    nfs-volumes node node-local node-local-data pod PortInUse probe-variables proof record restore sandbox spec-hash start-time \
     storage loading max-image-bytes namespaces team uid unreliable unused volume-backup-jobs volume-backups volumes-directory";
 /// The role with `get` on the URL `*`, and on all resources.
 const READER: &str = "reader";
