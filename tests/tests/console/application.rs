@@ -80,7 +80,7 @@ impl Scene<'_> {
             };
             let wanted = json!([
                 table("workloads", &["name", "state", "ready", "restarts"]),
-                table("addresses", &["name", "inside", "outside"]),
+                table("addresses", &["name", "outside", "inside"]),
             ]);
             let shown = json!([self.rows("services", 4).await, self.rows("addresses", 3).await]);
             let agrees = shown == wanted && shown.to_string().contains(expected);
