@@ -70,7 +70,7 @@ async function omissions(parameters, { release, items }) {
   }
 }
 
-export const warningsIn = ({ items, warnings }) => [...items.flatMap((item) => (item.warnings || []).map((warning) => `${item.name}: ${warning}`)), ...warnings];
+export const warningsIn = ({ items, warnings = [] }) => [...items.flatMap((item) => (item.warnings || []).map((warning) => `${item.name}: ${warning}`)), ...warnings];
 
 // Resolves to a plan: what the input would do, and all that `commit` needs to do it.
 export async function preview(input) {

@@ -5,6 +5,7 @@ import { json, may } from "./api.js";
 import { describeLosses } from "./deletion-data.js";
 import { h } from "./dom.js";
 import { WORKLOADS, apiPath, qualified } from "./kinds.js";
+import { warningsIn } from "./manifest-route.js";
 import { lossList } from "./manifest-view.js";
 import { notice } from "./parts.js";
 import { isRemoved, releasePath } from "./release-api.js";
@@ -21,8 +22,6 @@ const listed = (heading, lines) => lines.length > 0 && [h("p", null, heading), h
 // The masters' messages have commands in backticks.
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part));
 const command = (verb, { namespace, name }, flags = "") => h("code", null, `barque ${verb} ${name} -n ${namespace}${flags}`);
-const warnings = ({ items, warnings: general = [] }) =>
-  [...items.flatMap((item) => (item.warnings || []).map((text) => `${item.name}: ${text}`)), ...general];
 
 // `preview` changes nothing. It resolves to the `details` to show, and to the `name` to type if data would be destroyed.
 async function previewed(state, title, preview, commit) {
@@ -130,7 +129,7 @@ function rollBack(state, newest, target) {
     const [images, instead] = [newImages(result.items), () => command("rollback", newest, ` --to ${target.revision}`)];
     return {
       details: [
-        listed("Changes:", changes) || h("p", null, "No object changes."), listed("Kept:", result.kept), listed("Warnings:", warnings(result)),
+        listed("Changes:", changes) || h("p", null, "No object changes."), listed("Kept:", result.kept), listed("Warnings:", warningsIn(result)),
         hooks.length > 0 && notice(`The console does not run Helm's rollback hooks (${hooks.join(", ")}). `, instead(), " does."),
         images.length > 0 && notice(`The console does not check that the nodes can get ${images.join(", ")} before a Pod stops. `, instead(), " does."),
       ],
@@ -149,7 +148,7 @@ function remove(state, newest) {
     }
     return {
       details: [
-        listed("Deleted:", result.pruned) || h("p", null, "Nothing is left to remove."), listed("Kept:", result.kept), listed("Warnings:", warnings(result)),
+        listed("Deleted:", result.pruned) || h("p", null, "Nothing is left to remove."), listed("Kept:", result.kept), listed("Warnings:", warningsIn(result)),
         h("p", null, `A rollback to revision ${newest.revision} brings it back.`),
         h("p", { class: "faint" }, "Whatever an unfinished apply has left stays. ", command("remove", newest), " deletes that too."),
       ],
