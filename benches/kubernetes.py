@@ -1,7 +1,7 @@
 """Measures Barque and Kubernetes in turns, and prints Markdown tables; see benches/README.md.
 
 Needs $BARQUE_BIN, $KUBERNETES and $ETCD, which `make bench` sets, and barque-bench
-beside Barque or in $BARQUE_BENCH. `--system barque` and `--against` need only the first.
+beside Barque or in $BARQUE_BENCH. `--system barque` and `--against PROGRAM` need only the first.
 The exit code is 1 if a measurement failed.
 """
 
@@ -11,6 +11,7 @@ import http.client
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -50,6 +51,20 @@ def row_names(text: str) -> list[str]:
     return names
 
 
+def peer(text: str) -> tuple[str, str | None]:
+    """The name and the program of one `--against`. Kubernetes has no program."""
+    if text == "kubernetes":
+        return clusters.KUBERNETES, None
+    if "=" not in text or os.path.exists(text):
+        return clusters.OTHER, text
+    label, _, program = text.partition("=")
+    if not re.fullmatch(r"\w[\w.+-]*", label):
+        raise argparse.ArgumentTypeError(f"{text} does not exist, and {label!r} is not a label: use letters and digits, and `.+-_` after the first")
+    if clusters.slug(label).lower() in [clusters.slug(name).lower() for name in (*clusters.NAMES, clusters.OTHER, clusters.FLOOR, "self")]:
+        raise argparse.ArgumentTypeError(f"the label {label!r} is reserved")
+    return label, os.path.expanduser(program)
+
+
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("work", metavar="DIRECTORY", type=pathlib.Path, help="for results, logs of failures, and the servers' data")
@@ -60,7 +75,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rows", type=row_names, help=f"all, or some of {','.join(table.ROWS)}")
     peers = parser.add_mutually_exclusive_group()
     peers.add_argument("--system", type=str.capitalize, choices=clusters.NAMES, help="measure only this one")
-    peers.add_argument("--against", metavar="PROGRAM", help="compare with another build of Barque; `self` checks the method, and fails beyond 10%%")
+    against = "compare with another build of Barque, or with `kubernetes`; repeatable; `self` checks the method, and fails beyond 10%%"
+    peers.add_argument("--against", metavar="[LABEL=]PROGRAM", type=peer, action="append", help=against)
     parser.add_argument("--json", type=pathlib.Path, help="results file (DIRECTORY/bench.json); without --rows, `barque-bench all` is run and added")
     parser.add_argument("--profile", help="the cargo profile of $BARQUE_BIN, for the report")
     parser.add_argument("--update", action="store_true", help="keep the file's results that are not measured again")
@@ -74,13 +90,18 @@ def parse() -> argparse.Namespace:
     plan = parser.parse_args()
     if not plan.seconds > 0:
         parser.error("--seconds must be positive")
-    for variable in ["BARQUE_BIN"] if plan.system == "Barque" or plan.against else ["BARQUE_BIN", "KUBERNETES"]:
+    plan.against = plan.against or [peer("kubernetes")]
+    plan.peers = [name for name, _ in plan.against]
+    slugs = [clusters.slug(name) for name in plan.peers]
+    if repeated := [name for name in plan.peers if slugs.count(clusters.slug(name)) > 1]:
+        parser.error(f"--against: {repeated[-1]!r} is given twice; each build needs a label of its own, as in LABEL=PROGRAM")
+    for variable in ["BARQUE_BIN"] if plan.system == "Barque" or clusters.KUBERNETES not in plan.peers else ["BARQUE_BIN", "KUBERNETES"]:
         if variable not in os.environ:
             parser.error(f"${variable} is not set")
-    plan.other = os.environ["BARQUE_BIN"] if plan.against == "self" else plan.against
-    if plan.other and not shutil.which(plan.other):
-        parser.error(f"--against: {plan.other} is not a program")
-    plan.peer = clusters.OTHER if plan.other else clusters.NAMES[-1]
+    plan.builds = {name: os.environ["BARQUE_BIN"] if program == "self" else program for name, program in plan.against if program is not None}
+    for program in plan.builds.values():
+        if not shutil.which(program):
+            parser.error(f"--against: {program} is not a program")
     plan.directory = (plan.directory or plan.work).absolute()
     return plan
 
@@ -96,6 +117,9 @@ class Report:
         if self.data["protobuf_only"] != plan.protobuf_only:
             raise clusters.MeasurementError(f"{self.path} was measured with another setting of --protobuf-only")
         self.data.update(environment=environment.describe(plan.profile), failures=[])
+        builds = {name: {"binary": program, "version": environment.barque_version(program)} for name, program in plan.builds.items()}
+        if builds and plan.peers != [clusters.OTHER]:
+            self.data["environment"]["builds"] = builds
         self.measured: dict[tuple[str, str], list[dict]] = {}
         self.started, self.run = time.monotonic(), int(time.time())
         self.save()
@@ -122,12 +146,12 @@ class Report:
 
 def measure_group(group: list[str], plan: argparse.Namespace, report: Report) -> None:
     """Measures rows on one cluster of each system. After a failed row, the others get fresh ones."""
-    pending, names = list(group), [plan.system] if plan.system else [clusters.BARQUE, plan.peer]
+    pending, names = list(group), [plan.system] if plan.system else [clusters.BARQUE, *plan.peers]
     while pending:
         with tempfile.TemporaryDirectory(dir=plan.directory, prefix="bench-") as scratch, contextlib.ExitStack() as stack:
             directory, row = pathlib.Path(scratch), None
             try:
-                systems = [clusters.start(name, directory / name.replace(" ", "-"), stack, plan.other) for name in names]
+                systems = [clusters.start(name, directory / clusters.slug(name), stack, plan.builds.get(name)) for name in names]
                 while pending:
                     row = pending.pop(0)
                     for sample in rows.Row(row, systems, plan).measure():
@@ -171,10 +195,10 @@ def main() -> None:
             add_bare_etcd(plan, report)
     except KeyboardInterrupt:
         report.fail("interrupted")
-    print(table.render(report.data, plan.peer))
-    if picture := chart.render(report.data, plan.peer):
+    print(table.render(report.data, plan.peers))
+    if picture := chart.render(report.data, plan.peers[0]):
         (plan.work / "cpu-ratios.svg").write_text(picture)
-    if plan.against == "self" and (differences := table.differences(report.data, TOLERANCE)):
+    if peer("self") in plan.against and (differences := table.differences(report.data, TOLERANCE)):
         sys.exit("\n".join([f"Barque differs from itself by more than {TOLERANCE:.0%}:", *differences]))
     if report.data["failures"]:
         sys.exit("\n".join(["the results are incomplete:", *report.data["failures"]]))

@@ -6,14 +6,16 @@ import http.client
 import json
 import os
 import pathlib
+import re
 import sys
 import time
 
 from systems import Barque, Kubernetes, System
 
 BARQUE = Barque.name
-NAMES = [BARQUE, Kubernetes.name]
-# The cluster of `--against`, and the bare servers.
+KUBERNETES = Kubernetes.name
+NAMES = [BARQUE, KUBERNETES]
+# The cluster of an `--against` without a label, and the bare servers.
 OTHER = "other Barque"
 FLOOR = "floor"
 MEMBERS = 3
@@ -30,13 +32,18 @@ class MeasurementError(Exception):
     """A measurement has no valid result."""
 
 
-def start(name: str, directory: pathlib.Path, stack: contextlib.ExitStack, other_program: str | None) -> System:
+def slug(name: str) -> str:
+    """The name of a system's directory. It has no dot, since systems.py replaces a suffix."""
+    return re.sub(r"\W", "-", name)
+
+
+def start(name: str, directory: pathlib.Path, stack: contextlib.ExitStack, program: str | None) -> System:
     """Node lifecycle is off, since nodes send no heartbeats. Pod CIDRs and GOAWAY are off by default in Kubernetes."""
-    if name != Kubernetes.name:
+    if name != KUBERNETES:
         os.environ["BARQUE_DISABLE"] = "ingress"
         duties = ["*", "-nodelifecycle", "-node-lease", "-taint-eviction-controller", "-nodeipam"]
         config = {"duties": duties, "connections": {"goawayChance": 0.0}}
-        barque = Barque(directory, stack, MEMBERS, config, other_program if name == OTHER else None)
+        barque = Barque(directory, stack, MEMBERS, config, program)
         barque.name = name
         return barque
     system = Kubernetes(directory, stack, MEMBERS, KUBERNETES_SEATS)

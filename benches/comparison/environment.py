@@ -23,11 +23,17 @@ def field(path: str, name: str) -> str:
     return found[1] if found else "unknown"
 
 
+def barque_version(program: str) -> str:
+    """Fails if the build has failpoints."""
+    version = first_line(program, "--version")
+    if "with faults" in version:
+        raise MeasurementError(f"{program} has failpoints compiled in: build it without the feature `faults`")
+    return version
+
+
 def describe(profile: str | None) -> dict:
     """Fails if Barque has failpoints, or etcd is too old for a fair comparison."""
-    barque = first_line(os.environ["BARQUE_BIN"], "--version")
-    if "with faults" in barque:
-        raise MeasurementError(f"{os.environ['BARQUE_BIN']} has failpoints compiled in: build it without the feature `faults`")
+    barque = barque_version(os.environ["BARQUE_BIN"])
     kubernetes = version = None
     if "KUBERNETES" in os.environ:
         kubernetes, version = first_line(upstream("kube-apiserver"), "--version"), first_line(etcd(), "--version")

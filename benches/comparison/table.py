@@ -38,10 +38,20 @@ def ratios(samples: Samples, above: str, below: str, field: str) -> list[float]:
     return [one[field] / other[field] for one, other in pairs if one.get("run") == other.get("run") and other[field]]
 
 
-def compared(samples: Samples, peer: str, field: str) -> list[str]:
-    """Both figures and their ratio, which exceeds 1 when Barque is better."""
-    above, below = (BARQUE, peer) if field == "per_second" else (peer, BARQUE)
-    return [spread(values(samples, BARQUE, field)), spread(values(samples, peer, field)), spread(ratios(samples, above, below, field))]
+def fractions(peers: list[str], field: str) -> list[tuple[str, str]]:
+    """Who is above and who below in each peer's ratio, so that it exceeds 1 when Barque is better."""
+    return [(BARQUE, peer) if field == "per_second" else (peer, BARQUE) for peer in peers]
+
+
+def headings(peers: list[str], field: str) -> list[str]:
+    """Of the cells of `compared`."""
+    return [BARQUE, *peers, "ratio"] if len(peers) == 1 else [BARQUE, *map(" / ".join, fractions(peers, field))]
+
+
+def compared(samples: Samples, peers: list[str], field: str) -> list[str]:
+    """Barque's figure, the peer's if there is only one, and each peer's ratio."""
+    figures = (values(samples, name, field) for name in ([BARQUE, *peers] if len(peers) == 1 else [BARQUE]))
+    return [*map(spread, figures), *(spread(ratios(samples, above, below, field)) for above, below in fractions(peers, field))]
 
 
 def table(columns: list[str], lines: list[list[str]]) -> str:
@@ -83,6 +93,8 @@ def footer(report: dict) -> str:
     hardware = f"{machine['cpus']} cores of {machine['cpu']}, {gib:.0f} GiB, Linux {machine['kernel']}"
     profile = f"the `{machine['profile']}` profile" if machine.get("profile") else "an unnamed profile"
     versions = f"{machine['barque']} in {profile} without failpoints"
+    for name, build in machine.get("builds", {}).items():
+        versions += f", {build['version']} as *{name}*"
     if machine["kubernetes"]:
         versions += f", {machine['kubernetes']}, etcd {machine['etcd'].split()[-1]}"
     accept = " Clients accept only protobuf." if report["protobuf_only"] else ""
@@ -93,31 +105,31 @@ def ordered(report: dict) -> list[tuple[str, dict]]:
     return sorted(report["comparison"].items(), key=lambda item: ROWS.index(item[1]["row"]))
 
 
-def render(report: dict, peer: str) -> str:
-    lines = ordered(report)
+def render(report: dict, peers: list[str]) -> str:
+    lines, names = ordered(report), [BARQUE, *peers]
     costs, floors, rates, others, writes = [], [], [], [], []
     for label, line in lines:
         samples = line["samples"]
         if field := unit_field(samples):
-            others.append([f"{label}, {UNITS[field]}", *compared(samples, peer, field)])
+            others.append([f"{label}, {UNITS[field]}", *compared(samples, peers, field)])
             continue
-        costs.append([label, *compared(samples, peer, "cpu_us")])
+        costs.append([label, *compared(samples, peers, "cpu_us")])
         # One list of Pods takes Kubernetes longer than a turn, which then counts no response.
         if line["row"] != "pod-list":
-            rates.append([label, *compared(samples, peer, "per_second")])
+            rates.append([label, *compared(samples, peers, "per_second")])
         if FLOOR in samples:
-            above = (spread(ratios(samples, name, FLOOR, "cpu_us")) for name in (BARQUE, peer))
+            above = (spread(ratios(samples, name, FLOOR, "cpu_us")) for name in names)
             floors.append([label, spread(values(samples, FLOOR, "cpu_us")), *above])
         if line["row"] in UNEQUAL:
-            writes.append([label, *compared(samples, peer, "writes_per_pod")[:2]])
+            writes.append([label, *(spread(values(samples, name, "writes_per_pod")) for name in names)])
     parts = [
-        table(["servers' CPU time per operation, µs", BARQUE, peer, "ratio"], costs),
+        table(["servers' CPU time per operation, µs", *headings(peers, "cpu_us")], costs),
         notes(lines),
-        table(["servers' CPU time per operation", "floor, µs", f"{BARQUE} / floor", f"{peer} / floor"], floors),
-        table(["operations a second", BARQUE, peer, "ratio"], rates),
-        table(["measurement", BARQUE, peer, "ratio"], others),
+        table(["servers' CPU time per operation", "floor, µs", *(f"{name} / floor" for name in names)], floors),
+        table(["operations a second", *headings(peers, "per_second")], rates),
+        table(["measurement", *headings(peers, "ms")], others),
         UNEQUAL_NOTE if writes else "",
-        table(["writes per Pod", BARQUE, peer], writes),
+        table(["writes per Pod", *names], writes),
         footer(report),
     ]
     return "\n\n".join(filter(None, parts))
