@@ -6,6 +6,8 @@ use std::time::Duration;
 use barque_faults::Place;
 use barque_store::{Leadership, MasterId, Term};
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -18,7 +20,7 @@ use crate::peers::link::LinkEvent;
 use crate::peers::suspicion;
 use crate::store::Core;
 use crate::store::placement::Reason;
-use crate::types::{LogId, Raft};
+use crate::types::{LogId, Raft, TypeConfig};
 
 /// How often a leader makes sure that it still reaches a quorum.
 const QUORUM_CHECK: Duration = Duration::from_millis(100);
@@ -33,10 +35,13 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 
 impl Core {
     fn observe(&self) -> Leadership {
-        let server = self.raft.server_metrics().borrow_watched().clone();
-        let term = server.vote.leader_id.term;
-        let leader = server.current_leader.map(MasterId);
-        let leads = server.state == ServerState::Leader && leader == Some(self.id);
+        // The server metrics have only the term of the last synced vote, which can be older than their leader.
+        let (term, leader, state) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.current_term, metrics.current_leader.map(MasterId), metrics.state)
+        };
+        let leads = state == ServerState::Leader && leader == Some(self.id);
         // Everything committed under earlier terms lies before the first
         // entry of this one.
         let caught_up = self.state.applied().borrow().term == term;
@@ -59,7 +64,7 @@ impl Core {
 /// ended. openraft's server metrics also change with every message of a leader, which
 /// would wake all their subscribers.
 pub(crate) fn server_changes(raft: &Raft) -> watch::Receiver<()> {
-    let mut server = raft.server_metrics();
+    let (mut server, mut full) = (raft.server_metrics(), raft.metrics());
     let (sender, changes) = watch::channel(());
     tokio::spawn(async move {
         let mut last = None;
@@ -68,6 +73,12 @@ pub(crate) fn server_changes(raft: &Raft) -> watch::Receiver<()> {
             now.last_leader_contact = None;
             if last.as_ref() != Some(&now) {
                 last = Some(now);
+                // Subscribers also read the full metrics, which openraft sends a moment later.
+                while lags(&mut full, &server) {
+                    if full.changed().await.is_err() {
+                        return;
+                    }
+                }
                 sender.send_replace(());
             }
             if server.changed().await.is_err() {
@@ -76,6 +87,19 @@ pub(crate) fn server_changes(raft: &Raft) -> watch::Receiver<()> {
         }
     });
     changes
+}
+
+/// Whether the full metrics still have an earlier vote, leader or role than the server metrics.
+fn lags(
+    full: &mut WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
+    server: &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+) -> bool {
+    let seen = {
+        let full = full.borrow_and_update();
+        full.running_state.is_ok().then_some((full.vote, full.current_leader, full.state))
+    };
+    let server = server.borrow_watched();
+    seen.is_some_and(|seen| seen != (server.vote, server.current_leader, server.state))
 }
 
 /// Keeps the published leadership and the links up to date.
