@@ -54,17 +54,28 @@ pub fn title(object: &Value) -> String {
     format!("{}/{}", object.text("kind").to_lowercase(), object["metadata"].text("name"))
 }
 
+/// A member of a release that no longer exists.
+#[derive(Debug)]
+pub struct Deleted {
+    title: String,
+}
+
+impl From<&Member> for Deleted {
+    fn from(member: &Member) -> Self {
+        Self { title: format!("{}/{}", member.storage, member.name) }
+    }
+}
+
 /// The objects of a release as they are now.
 pub struct Live {
-    workloads: Vec<Result<Value, String>>,
+    workloads: Vec<Result<Value, Deleted>>,
     pods: Vec<Value>,
     routes: Vec<Value>,
 }
 
 impl Live {
     /// From its members among [`WORKLOADS`] and [`ROUTES`], and the Pods that those select.
-    /// A member that has been deleted is `Err`, with its resource and name.
-    pub fn new(workloads: Vec<Result<Value, String>>, pods: Vec<Value>, routes: Vec<Result<Value, String>>) -> Self {
+    pub fn new(workloads: Vec<Result<Value, Deleted>>, pods: Vec<Value>, routes: Vec<Result<Value, Deleted>>) -> Self {
         // Any other Service only gives another one its address.
         let is_used_by_name = |route: &Value| route["metadata"]["annotations"][ALL_PORTS].is_null();
         Self { workloads, pods, routes: routes.into_iter().flatten().filter(is_used_by_name).collect() }
@@ -89,9 +100,9 @@ impl Live {
             nodes.iter().take(SAMPLED_NODES).filter_map(|node| Node::deserialize(node).ok()).collect();
         let has_services = !(self.depends_on_services() && all_lack_services(&sample));
         let skipped = Skipped::of(nodes);
-        let row = |found: &Result<Value, String>| match found {
+        let row = |found: &Result<Value, Deleted>| match found {
             Ok(object) => WorkloadStatus::of(object, &self.pods, health),
-            Err(name) => WorkloadStatus::deleted(name),
+            Err(deleted) => WorkloadStatus::deleted(&deleted.title),
         };
         Status {
             revision,
@@ -126,7 +137,7 @@ mod tests {
 
     fn with_service(annotations: &Value, kind: &str) -> Live {
         let service = json!({"kind": "Service", "metadata": {"annotations": annotations}, "spec": {"type": kind}});
-        Live::new(Vec::new(), Vec::new(), vec![Ok(service), Err("services/gone".to_owned())])
+        Live::new(Vec::new(), Vec::new(), vec![Ok(service), Err(Deleted { title: "services/gone".to_owned() })])
     }
 
     #[test]

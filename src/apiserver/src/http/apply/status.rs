@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use barque_api::validation::Fields as _;
 use barque_api::{Reason, StatusError};
-use barque_routes::releases::status::{Live, ROUTES, WORKLOADS, selects};
+use barque_routes::releases::status::{Deleted, Live, ROUTES, WORKLOADS, selects};
 use barque_routes::releases::{GetReleaseStatus, Member};
 use barque_store::{Record, Snapshot};
 use http::Response;
@@ -42,21 +42,25 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The members of some resources. One that has been deleted is `Err`, with its name.
-    async fn objects(&self, members: &[Member], resources: &[&str]) -> Result<Vec<Result<Value, String>>, StatusError> {
+    /// The members of some resources.
+    async fn objects(
+        &self,
+        members: &[Member],
+        resources: &[&str],
+    ) -> Result<Vec<Result<Value, Deleted>>, StatusError> {
         let mut found = Vec::new();
-        for Member { storage, namespace, name } in members {
+        for member @ Member { storage, namespace, name } in members {
             if resources.contains(&storage.as_str()) {
                 self.require("get", storage, namespace, name).await?;
                 let record = self.snapshot.find(storage, namespace, name);
-                found.push(record.map(|record| decoded(record)).ok_or_else(|| format!("{storage}/{name}")));
+                found.push(record.map(|record| decoded(record)).ok_or_else(|| member.into()));
             }
         }
         Ok(found)
     }
 
     /// Only the Pods that a workload selects are decoded.
-    async fn pods(&self, workloads: &[Result<Value, String>]) -> Result<Vec<Value>, StatusError> {
+    async fn pods(&self, workloads: &[Result<Value, Deleted>]) -> Result<Vec<Value>, StatusError> {
         let namespaces: BTreeSet<&str> =
             workloads.iter().flatten().map(|workload| workload["metadata"].text("namespace")).collect();
         let mut pods = Vec::new();

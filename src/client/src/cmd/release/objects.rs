@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_admin::routes::releases::status::{WORKLOADS, reported};
+use barque_admin::routes::releases::status::{Deleted, WORKLOADS, reported};
 pub use barque_admin::routes::releases::status::{selects, title};
 use barque_admin::routes::releases::{GetRevision, Member, Revision, Workload};
 use clap::Args;
@@ -98,23 +98,24 @@ impl Release {
         reported(&self.head.workloads, workload)
     }
 
-    /// Its objects of some resources. One that has been deleted is `Err`, with its name.
-    pub async fn objects(&self, resources: &[&str]) -> Result<Vec<Result<Value, String>>, ReleaseError> {
+    /// Its objects of some resources.
+    pub async fn objects(&self, resources: &[&str]) -> Result<Vec<Result<Value, Deleted>>, ReleaseError> {
         let mut found = Vec::new();
-        for Member { storage, namespace, name } in self.members.iter().filter(|it| resources.contains(&&*it.storage)) {
+        for member in self.members.iter().filter(|it| resources.contains(&&*it.storage)) {
+            let Member { storage, namespace, name } = member;
             let path = match storage.split_once('.') {
                 Some((plural, group)) => format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"),
                 None => format!("/api/v1/namespaces/{namespace}/{storage}/{name}"),
             };
             found.push(match self.remote.json(Method::GET, &path, None).await {
-                Err(RemoteError::Refused { code: 404, .. }) => Err(format!("{storage}/{name}")),
+                Err(RemoteError::Refused { code: 404, .. }) => Err(member.into()),
                 object => Ok(object?),
             });
         }
         Ok(found)
     }
 
-    pub async fn all_workloads(&self) -> Result<Vec<Result<Value, String>>, ReleaseError> {
+    pub async fn all_workloads(&self) -> Result<Vec<Result<Value, Deleted>>, ReleaseError> {
         self.objects(&WORKLOADS).await
     }
 
