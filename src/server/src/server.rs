@@ -46,6 +46,7 @@ use barque_store::Store;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use barque_volume_backups::VolumeBackups;
+use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -121,7 +122,7 @@ pub async fn start(config: MasterConfig, reload: Reload) -> Result<(), ServerErr
         tracing::warn!(%error, directory = %config.data_dir.display(), "other users may be able to read the store");
     }
     let settings = Arc::new(Active::open(config, reload));
-    let result = run_master(settings.master.clone(), &settings).await;
+    let result = run_master_boxed(&settings).await;
     settings.end(result)
 }
 
@@ -130,6 +131,13 @@ fn close_to_others(directory: &std::path::Path) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = std::fs::metadata(directory)?.permissions().mode();
     std::fs::set_permissions(directory, std::fs::Permissions::from_mode(mode & !0o007))
+}
+
+/// Behind a trait object, the master and its gRPC services are compiled in this crate, which is optimized
+/// for speed, and not in the one that awaits [`start`].
+#[inline(never)]
+fn run_master_boxed(settings: &Arc<Active>) -> BoxFuture<'_, Result<(), ServerError>> {
+    Box::pin(run_master(settings.master.clone(), settings))
 }
 
 async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), ServerError> {

@@ -11,6 +11,7 @@ use barque_api::k8s_openapi::jiff::fmt::rfc2822::DateTimePrinter;
 use barque_revocation::{Credential, Monitor};
 pub use barque_tls::ServerTls;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -67,6 +68,29 @@ const HTTPS_ONLY: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain
 /// # Errors
 /// When the listener breaks for good.
 pub async fn serve(
+    listener: TcpListener,
+    tls: ServerTls,
+    api: Arc<Api>,
+    runtimes: Vec<Handle>,
+    shutdown: CancellationToken,
+) -> io::Result<()> {
+    serve_boxed(listener, tls, api, runtimes, shutdown).await
+}
+
+/// A future is compiled in each crate that polls it, with that crate's optimization level, and this one
+/// contains the whole path of a request. Behind a trait object it is compiled once, here.
+#[inline(never)]
+fn serve_boxed(
+    listener: TcpListener,
+    tls: ServerTls,
+    api: Arc<Api>,
+    runtimes: Vec<Handle>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(accept_connections(listener, tls, api, runtimes, shutdown))
+}
+
+async fn accept_connections(
     listener: TcpListener,
     tls: ServerTls,
     api: Arc<Api>,
