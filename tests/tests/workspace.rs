@@ -493,6 +493,18 @@ fn pictures_are_linked() {
     }
 }
 
+/// Keeps out unoptimized code on the path of a request: crates that are optimized for size call a
+/// dependency's copy of a generic or async function, whatever its level.
+#[test]
+fn installed_builds_optimize_every_crate() {
+    let manifest = std::fs::read_to_string(workspace_root().join("Cargo.toml")).unwrap();
+    let is_installed = |table: &&str| table.starts_with("profile.release") || table.starts_with("profile.dist");
+    let lines = manifest.split("\n[").filter(is_installed).flat_map(str::lines);
+    let levels: Vec<&str> = lines.filter(|line| line.contains("opt-level = ")).collect();
+    let unoptimized: Vec<_> = levels.iter().filter(|line| line.contains("opt-level = 0")).collect();
+    assert!(!levels.is_empty() && unoptimized.is_empty(), "{unoptimized:?}");
+}
+
 /// Keeps out services whose program is elsewhere.
 #[test]
 fn services_run_what_is_installed() {

@@ -126,3 +126,9 @@ fn a_learner_that_cannot_call_the_leader_gets_no_vote() {
 fn leadership_transfers_fail_no_write_and_pause_none_for_long() {
     simulate(&["--links", "transfer", "--seeds", "1"]);
 }
+
+/// Keeps out a master that publishes a new leader under the term of its last synced vote.
+#[test]
+fn a_leader_is_published_with_its_own_term() {
+    simulate(&["--seeds", "13..14", "--workloads"]);
+}
