@@ -11,7 +11,7 @@ import typing
 
 from systems import System
 
-from .clusters import BARQUE, FLOOR, add_nodes, settle, stable_leader, usage
+from .clusters import BARQUE, FLOOR, KUBERNETES, add_nodes, settle, stable_leader, usage
 from .generator import MEDIA_TYPES, Generator, once
 
 # Each group gets fresh clusters. Failover precedes the load, so that members restart with little data.
@@ -106,7 +106,7 @@ class Row:
                 chosen = load(system)
                 generators.append(Generator(system.name, system, stack, *chosen.arguments, encoding=chosen.encoding))
                 notes[system.name], warm_up = chosen.notes, generators[-1].turn()
-                if has_floor and system.name == BARQUE and not self.plan.builds:
+                if has_floor and system.name == BARQUE and KUBERNETES in self.plan.peers:
                     sizes = [f"--sent-bytes={warm_up['sent_bytes']}", f"--received-bytes={round(warm_up['received_bytes'])}"]
                     floor = [f"--floor-directory={self.plan.directory}", *sizes, *chosen.arguments]
                     generators.append(Generator(FLOOR, system, stack, *floor, encoding=chosen.encoding))
