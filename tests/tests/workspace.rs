@@ -271,20 +271,31 @@ fn the_api_guard_links_every_library() {
     assert_eq!(&libraries - &guarded, BTreeSet::new(), "missing in tests/released-api/Cargo.toml");
 }
 
-/// Keeps out a target that `make help` hides, because no group names it.
-#[test]
-fn make_help_lists_each_described_target_once() {
-    let makefile = std::fs::read_to_string(workspace_root().join("Makefile")).unwrap();
-    let rules = makefile.lines().filter(|line| line.contains(" ## "));
-    let mut described: Vec<&str> = rules.filter_map(|line| line.split(':').next()).collect();
+/// The targets that a `make` goal lists, sorted.
+fn listed_by(goal: &str) -> Vec<String> {
     let mut make = std::process::Command::new("make");
-    let output = make.args(["--no-print-directory", "help"]).current_dir(workspace_root()).output().unwrap();
+    let output = make.args(["--no-print-directory", goal]).current_dir(workspace_root()).output().unwrap();
     let help = String::from_utf8(output.stdout).unwrap();
     assert!(help.starts_with("Everyday:\n  dev "), "{help}{}", String::from_utf8_lossy(&output.stderr));
-    let mut listed: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
-    described.sort_unstable();
+    let names = help.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let mut listed: Vec<String> = names.map(str::to_owned).collect();
     listed.sort_unstable();
-    assert_eq!(listed, described, "see HELP in the Makefile");
+    listed
+}
+
+/// Keeps out a suite's makefile that the root does not include, and a root that fills up.
+#[test]
+fn make_help_lists_the_everyday_targets_and_help_all_the_rest() {
+    let is_makefile = |path: &PathBuf| path.ends_with("Makefile") || path.extension().is_some_and(|end| end == "mk");
+    let mut described = Vec::new();
+    for path in files().into_iter().filter(is_makefile) {
+        let text = std::fs::read_to_string(workspace_root().join(path)).unwrap();
+        let rules = text.lines().filter(|line| line.contains(" ## "));
+        described.extend(rules.filter_map(|line| line.split(':').next()).map(str::to_owned));
+    }
+    described.sort_unstable();
+    assert_eq!(listed_by("help-all"), described);
+    assert!(listed_by("help").len() <= 10, "put the target into the makefile of its suite");
 }
 
 /// Keeps out versions given twice and members that go their own way.

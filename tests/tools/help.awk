@@ -1,12 +1,3 @@
-# Prints `make help`: the Makefile's `target: ## text` lines, ordered by -v groups='Heading: target target; Heading: ...'.
-/^[a-z-]+:.*## / { text[substr($0, 1, index($0, ":") - 1)] = substr($0, index($0, "## ") + 3) }
-
-END {
-  count = split(groups, group, /; */)
-  for (g = 1; g <= count; g++) {
-    split(group[g], part, ": ")
-    printf "%s%s:\n", (g > 1 ? "\n" : ""), part[1]
-    size = split(part[2], target, " ")
-    for (t = 1; t <= size; t++) printf "  %-21s %s\n", target[t], text[target[t]]
-  }
-}
+# Prints the `target: ## text` lines of makefiles, under their `##@ Heading` lines.
+/^##@ / { printf "%s%s:\n", (headings++ ? "\n" : ""), substr($0, 5) }
+/^[a-z0-9-]+:.*## / { printf "  %-21s %s\n", substr($0, 1, index($0, ":") - 1), substr($0, index($0, "## ") + 3) }
