@@ -9,6 +9,8 @@ REV := 81ac994
 
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
+# Otherwise a crate that builds with CMake would install its library there.
+unexport DESTDIR
 
 include .config/build.mk .config/lint.mk
 include tests/tests.mk tests/tools/machines/machines.mk tests/tools/conformance.mk tests/tools/drills.mk

@@ -85,11 +85,12 @@ rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || $(TOOLCHAIN:%=CXX=%-g++) sh 
 BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 minutes,$(if $(filter dist,$(PROFILE)),70,45) minutes))
 
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
+# MAKEFLAGS would pass variables such as DESTDIR on to the make that builds jemalloc.
 define compile
 @[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
   'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
 @$(rocksdb)
-cargo build $(WORKSPACE) $(TARGET:%=--target %) $(1)
+MAKEFLAGS= cargo build $(WORKSPACE) $(TARGET:%=--target %) $(1)
 @[ $(PROFILE)$(TARGET) != optimized ] || { mkdir -p $(CARGO_TARGET_DIR)/optimized && find $(OUT) -maxdepth 1 -name 'barque*' -executable -exec ln -sfrt $(CARGO_TARGET_DIR)/optimized {} +; }
 endef
 

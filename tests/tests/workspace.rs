@@ -2,6 +2,7 @@
 //! where, and sample configurations that work.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -527,6 +528,25 @@ fn services_run_what_is_installed() {
         let program = start.split(' ').next().unwrap();
         assert!(steps.lines().any(|step| step.ends_with(&format!(" {program}"))), "{unit}: {program}\n{steps}");
     }
+}
+
+/// Keeps out a first `make install DESTDIR=…` that fails, because jemalloc's build has installed its library there.
+#[test]
+fn the_destination_of_an_install_does_not_reach_the_build() {
+    let directory = tempfile::tempdir().unwrap();
+    let fake = directory.path().display();
+    std::fs::write(directory.path().join("librocksdb.a"), "").unwrap();
+    std::fs::write(directory.path().join("cargo"), "#!/bin/sh\nenv | sed 's/^/cargo has /'\n").unwrap();
+    std::fs::set_permissions(directory.path().join("cargo"), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mut make = Command::new("make");
+    make.args(["--assume-old=packages", "install", "DESTDIR=/staged", "SUDO=true", &format!("ROCKSDB_LIB_DIR={fake}")]);
+    make.env("PATH", format!("{fake}:{}", std::env::var("PATH").unwrap()));
+    let printed = String::from_utf8(make.current_dir(workspace_root()).output().unwrap().stdout).unwrap();
+
+    assert!(printed.contains("cargo has PATH=") && printed.contains(" /staged/usr/local/bin/barque"));
+    let leaked: Vec<_> =
+        printed.lines().filter(|line| line.starts_with("cargo has") && line.contains("/staged")).collect();
+    assert!(leaked.is_empty(), "{leaked:?}");
 }
 
 /// Whether a file of the workspace exists, and has the anchor unless that is empty.
