@@ -1,5 +1,7 @@
 //! `barque cluster timeline` across a leader change and a loss of the quorum.
 
+use std::collections::BTreeSet;
+
 use barque_tests::{Cluster, Options, process, wait};
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -59,4 +61,36 @@ async fn entries_are_recorded_once_and_can_be_read_without_a_quorum() {
         if shown.contains("applied by") && warnings.contains("no quorum") { Ok(()) } else { Err(shown + &warnings) }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_regains_its_quorum_reports_no_second_election() {
+    let cluster = Cluster::start(Options::default()).await;
+    cluster.namespace("before").await;
+    let leader = cluster.leader().await;
+    let client = cluster.client_of(&leader);
+    let followers = cluster.masters().into_iter().filter(|master| master.name != leader.name);
+    let paused: Vec<_> = followers.map(|master| (master.hang(), master)).collect();
+    wait::eventually("the leader stops its controllers", || async {
+        let log = std::fs::read_to_string(leader.data_dir.join("output.log")).unwrap();
+        let is_stopped = log.rfind("controllers stopped") > log.rfind("starting controllers");
+        if is_stopped { Ok(()) } else { Err(log) }
+    })
+    .await;
+    for (pause, master) in paused {
+        pause.heal(&master).unwrap();
+    }
+    cluster.namespace("after").await;
+
+    let elections = wait::eventually("an election is listed", || async {
+        let path = "/api/v1/namespaces/kube-system/events?fieldSelector=reason%3DLeaderElection";
+        let response = client.get(path).await.map_err(|error| error.to_string())?;
+        response.json()["items"].as_array().filter(|items| !items.is_empty()).cloned().ok_or_else(|| response.text())
+    })
+    .await;
+    let mut terms = BTreeSet::new();
+    for event in &elections {
+        let term = event["message"].as_str().unwrap().split([',', ';']).next().unwrap();
+        assert!(terms.insert(term) && event["count"] == 1, "{elections:#?}");
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -126,12 +127,14 @@ fn document(
 pub struct LeaderEvents {
     store: RaftStore,
     readiness: Option<Arc<Readiness>>,
+    /// A leader that regains its quorum runs its controllers again in the same term.
+    last_term: AtomicU64,
 }
 
 impl LeaderEvents {
     /// Of a replica.
     pub fn new(store: RaftStore) -> Self {
-        Self { store, readiness: None }
+        Self { store, readiness: None, last_term: AtomicU64::new(0) }
     }
 
     /// Leaves out a stall of writes of which this master saw only the end.
@@ -147,7 +150,9 @@ impl Duty for LeaderEvents {
     }
 
     async fn run(&self, context: DutyContext) {
-        if let Some(note) = election(&self.store, self.readiness.as_deref(), context.token.term()) {
+        let term = context.token.term();
+        let is_new = self.last_term.swap(term.0, Ordering::Relaxed) != term.0;
+        if is_new && let Some(note) = election(&self.store, self.readiness.as_deref(), term) {
             record_event(&context, "barque", note).await;
         }
         context.token.revoked().await;
