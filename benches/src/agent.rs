@@ -38,7 +38,8 @@ const COUNTS: [(&str, &str); 8] = [
     ("containers", "docker ps -aq | wc -l"),
     ("volumes", "docker volume ls -q | wc -l"),
     ("logFiles", "find /var/log/pods /var/log/containers | wc -l"),
-    ("agentFiles", "find /var/lib/barque-agent /var/lib/kubelet | wc -l"),
+    // The records of containers outlive their Pods on purpose, by up to 20 minutes.
+    ("agentFiles", "find /var/lib/barque-agent /var/lib/kubelet ! -path '*/agent/containers/*' | wc -l"),
     ("agentDiskKib", "du -skx /var/lib/barque-agent | cut -f1"),
     ("dockerDiskKib", "du -skx /var/lib/docker | cut -f1"),
 ];
