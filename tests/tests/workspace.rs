@@ -477,7 +477,8 @@ fn the_readme_repeats_its_figures_from_their_source() {
     let medians = |row: &str| -> Vec<String> {
         row.trim_matches('|').split('|').map(|cell| cell.split('(').next().unwrap().trim().to_owned()).collect()
     };
-    let source = section(&performance, "against-kubernetes-swarm-and-nomad").lines().filter(|line| line.starts_with('|'));
+    let source =
+        section(&performance, "against-kubernetes-swarm-and-nomad").lines().filter(|line| line.starts_with('|'));
     let source: Vec<_> = source.map(medians).collect();
     assert!(table.len() > 2);
     for row in table[2..].iter().map(|row| medians(row)) {

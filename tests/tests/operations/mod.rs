@@ -10,6 +10,7 @@ mod ingress_failover;
 mod one_server;
 mod overlap;
 mod publish;
+mod reader;
 mod restore;
 mod s3_services;
 mod settings;
