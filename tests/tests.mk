@@ -40,7 +40,8 @@ INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/tests/*.rs) $(patsubst 
 QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it guard $(INTEGRATION_TESTS)))
 
 # What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.
-LONG_TESTS := test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter) \
+LONG_TESTS := test(=operations::first_day::the_first_day_works_as_written) \
+  | test(=operations::tutorial::the_tutorial_works_as_written) | test(=a_seed_that_fails_tells_the_faults_that_matter) \
   | test(=ingress::a_drill_measures_requests_while_a_host_is_powered_off) | test(=console::the_console_shows_the_cluster_live) \
   | test(=console::application::the_console_shows_an_application) | test(=console::hosts::the_console_outlasts_the_leaders_machine) \
   | test(=clients::fabric8_survives_the_leaders_death)
@@ -57,7 +58,7 @@ test-rest: clients previous ## Fetch all tools, build the last release, and run 
 	$(call compile,--bin barque)
 	$(call nextest,--profile quick --ignore-default-filter -E 'not default() and not ($(LONG_TESTS))',BARQUE_PREVIOUS_BIN=$(PREVIOUS)/barque)
 
-test-long: clients postgresql-image fabric8 packages ## Run the long tests that CI leaves out, among them the tutorial
+test-long: clients postgresql-image fabric8 packages ## Run the long tests that CI leaves out, among them the guides of the first two days
 	$(call compile,--bin barque)
 	$(call nextest,-E '$(LONG_TESTS)')
 

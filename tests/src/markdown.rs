@@ -25,21 +25,45 @@ impl Page {
 
     /// The commands between a heading and the next one of any level. Panics if there are none.
     pub fn commands(&self, heading: &str) -> Vec<Command> {
-        let (mut commands, mut in_section) = (Vec::new(), false);
+        let sections = self.blocks().into_iter().filter(|(title, _)| title == heading);
+        let commands: Vec<Command> = sections.flat_map(|(_, blocks)| blocks).flat_map(Block::commands).collect();
+        assert!(!commands.is_empty(), "there is no command under the heading {heading:?}");
+        commands
+    }
+
+    /// Each heading of any level, with the commands up to the next.
+    pub fn sections(&self) -> Vec<(String, Vec<Command>)> {
+        let commands = |blocks: Vec<Block<'_>>| blocks.into_iter().flat_map(Block::commands).collect();
+        self.blocks().into_iter().map(|(heading, blocks)| (heading, commands(blocks))).collect()
+    }
+
+    fn blocks(&self) -> Vec<(String, Vec<Block<'_>>)> {
+        let mut sections: Vec<(String, Vec<Block<'_>>)> = Vec::new();
         let mut lines = self.0.lines();
         while let Some(line) = lines.next() {
             if let Some((indent, language)) = line.split_once("```").filter(|parts| parts.0.trim().is_empty()) {
                 let block = lines.by_ref().take_while(|line| line.trim() != "```");
                 let block: Vec<&str> = block.map(|line| line.strip_prefix(indent).unwrap_or(line)).collect();
-                if in_section && ["sh", "console"].contains(&language) {
-                    commands.extend(split(&block, language == "console"));
+                if let Some((_, blocks)) = sections.last_mut().filter(|_| ["sh", "console"].contains(&language)) {
+                    blocks.push(Block { lines: block, has_prompts: language == "console" });
                 }
             } else if line.starts_with('#') {
-                in_section = line.trim_start_matches('#').trim() == heading;
+                sections.push((line.trim_start_matches('#').trim().to_owned(), Vec::new()));
             }
         }
-        assert!(!commands.is_empty(), "there is no command under the heading {heading:?}");
-        commands
+        sections
+    }
+}
+
+/// A fenced block of shell commands.
+struct Block<'a> {
+    lines: Vec<&'a str>,
+    has_prompts: bool,
+}
+
+impl Block<'_> {
+    fn commands(self) -> Vec<Command> {
+        split(&self.lines, self.has_prompts)
     }
 }
 

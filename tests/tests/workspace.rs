@@ -473,7 +473,7 @@ fn section<'a>(page: &'a str, anchor: &str) -> &'a str {
 fn the_readme_repeats_its_figures_from_their_source() {
     let (readme, performance) = (read_in_docs("../README.md"), read_in_docs("performance.md"));
     let (table, prose): (Vec<&str>, Vec<&str>) =
-        section(&readme, "guarantees-and-figures").lines().partition(|line| line.starts_with('|'));
+        section(&readme, "figures").lines().partition(|line| line.starts_with('|'));
     let medians = |row: &str| -> Vec<String> {
         row.trim_matches('|').split('|').map(|cell| cell.split('(').next().unwrap().trim().to_owned()).collect()
     };

@@ -27,7 +27,7 @@ fi
 if [ -n "$problem" ]; then
   if [ -n "${1:-}${BARQUE_DEV_AGENTS:-}" ]; then warn "$problem"; else fail "$problem"; fi
 fi
-command -v kubectl >/dev/null || warn "kubectl is not on PATH: see https://kubernetes.io/docs/tasks/tools/"
+command -v kubectl >/dev/null || warn "kubectl is not on PATH: see docs/start/laptop.md#install-the-commands"
 
 if [ ! -e "$CARGO_TARGET_DIR/debug/barque" ]; then
   mkdir -p "$CARGO_TARGET_DIR"

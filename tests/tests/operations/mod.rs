@@ -6,6 +6,7 @@ mod backups;
 mod ceph;
 mod distance;
 mod expired;
+mod first_day;
 mod ingress_failover;
 mod one_server;
 mod overlap;

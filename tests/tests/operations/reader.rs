@@ -14,7 +14,15 @@ use regex::Regex;
 const COMMAND_DEADLINE: Duration = Duration::from_mins(10);
 
 /// Commands that only look, which the page says to repeat. All others must work the first time, but see [`ELECTION`].
-const QUERIES: [&str; 3] = ["barque cluster status", "kubectl get ", "patronictl list"];
+const QUERIES: [&str; 7] = [
+    "barque cluster status",
+    "barque status",
+    "barque ps",
+    "cluster survive",
+    "curl -sS ",
+    "kubectl get ",
+    "patronictl list",
+];
 /// Errors after which any command is repeated: a busy machine can cause an election at any time.
 const ELECTION: [&str; 2] = ["no leader is known", "does not lead"];
 /// Placeholders for what a reader copies from a command's output, and the patterns of their values.
@@ -46,7 +54,7 @@ pub struct Reader<'a> {
     machines: &'a [&'a str],
     /// The stand-ins, and the latest values of [`COPIED`] before them.
     replacements: Vec<(&'static str, String)>,
-    /// Earlier commands that set a variable or define a function.
+    /// Earlier commands that change the directory, set a variable or define a function.
     definitions: Vec<Command>,
 }
 
@@ -81,11 +89,11 @@ impl<'a> Reader<'a> {
         let definitions: String = earlier.map(|earlier| self.fill(&earlier.text)).collect();
         let (text, home) = (self.fill(&command.text), home(self.site, host));
         // A file keeps both streams in order, and outlasts a command that hangs.
-        let script = format!("cd; exec >terminal 2>&1\n{definitions}{text}");
+        let script = format!("cd; exec >terminal 2>&1; sudo() {{ \"$@\"; }}\n{definitions}{text}");
         let path = format!("/usr/local/bin:{}:{}", tools::directory().display(), std::env::var("PATH").unwrap());
         let mut shell = self.site.hosts.bed().host(host).unwrap().command("bash");
         shell.args(["-e", "-o", "pipefail", "-c", &script]);
-        shell.env("HOME", &home).env("PATH", path).env_remove("KUBECONFIG");
+        shell.env("HOME", &home).env("USER", "root").env("PATH", path).env_remove("KUBECONFIG");
         self.site.step(&format!("{host}$ {}", text.trim_end()));
         let ended = match process::run(shell.into(), b"", COMMAND_DEADLINE).await {
             Ok(output) if output.status.success() => Ok(()),
@@ -104,8 +112,10 @@ impl<'a> Reader<'a> {
         // Values that are copied from this very output are not known yet.
         let shown = COPIED.iter().fold(command.output.join("\n"), |text, (name, _)| text.replace(*name, "..."));
         let shown = self.fill(&shown);
+        let shows_failure = shown.lines().any(|line| line.starts_with("barque: "));
         eventually_by_command(&title, || async {
             let (ended, printed) = self.execute(host, command).await;
+            let ended = ended.or_else(|error| if shows_failure { Ok(()) } else { Err(error) });
             let problem = match (ended, missing_line(&shown, &printed)) {
                 (Ok(()), None) => return Ok(printed),
                 (Ok(()), Some(line)) => format!("the page shows {line:?}, but it printed:\n{printed}"),
@@ -132,7 +142,7 @@ impl<'a> Reader<'a> {
                 self.replacements.insert(0, (name, value));
             }
         }
-        if command.text.starts_with("export ") || command.text.contains("() {") {
+        if matches!(command.text.split(' ').next(), Some("cd" | "export")) || command.text.contains("() {") {
             self.definitions.push(command);
         }
     }
