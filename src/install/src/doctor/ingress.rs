@@ -48,8 +48,9 @@ fn judge(listeners: &[Listener], address: Option<IpAddr>, has_joined: bool) -> V
             Owner::Container { project: Some(_), .. } => {
                 "run `docker compose down` in the project's directory; to keep the project, run `barque apply --move-in` there".to_owned()
             }
-            Owner::Container { name, .. } => format!("run `docker stop {name}`"),
-            _ => "stop it, or give it another port".to_owned(),
+            // Docker starts a stopped container with `restart: always` again at boot.
+            Owner::Container { name, .. } => format!("run `docker stop {name}` and `docker update --restart=no {name}`"),
+            _ => "stop it, or give it another port, so that it also leaves them free after a reboot".to_owned(),
         };
         let remedy = format!(
             "to serve Ingresses here, {free}. To do without them, install with --disable ingress, or run \
@@ -83,5 +84,13 @@ mod tests {
         for elsewhere in [[127, 0, 0, 1], [10, 0, 0, 2]] {
             assert_eq!(judged(elsewhere).findings[0].level, Level::Ok);
         }
+    }
+
+    #[test]
+    fn the_remedy_for_a_container_outlasts_a_reboot() {
+        let mut proxy = Container::default();
+        (proxy.name, proxy.published) = ("old".to_owned(), vec![(Protocol::Tcp, IpAddr::from([0; 4]), 80)]);
+        let report = Report::from_iter(judge(&foreign(&[], &[proxy]), None, false)).to_string();
+        assert!(report.contains("`docker stop old` and `docker update --restart=no old`"), "{report}");
     }
 }

@@ -15,7 +15,7 @@ pub enum ConnectError {
     File(#[from] FileError),
     #[error(transparent)]
     Remote(#[from] RemoteError),
-    #[error("your login name cannot be your name in the cluster; pass --user NAME")]
+    #[error("your login name cannot be your name in the cluster, or $USER is not set; pass --user NAME")]
     NoUser,
     #[error("you have no home directory; pass --kubeconfig FILE")]
     NoHome,
