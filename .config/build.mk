@@ -87,7 +87,7 @@ BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 min
 # Builds programs (1). Not a prerequisite, which make would run once even for goals with different profiles.
 # MAKEFLAGS would pass variables such as DESTDIR on to the make that builds jemalloc.
 define compile
-@[ -d $(OUT)/deps ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
+@[ -d $(OUT)/build ] || printf '%s\n' 'The first build in the profile $(PROFILE) compiles RocksDB if it is missing, and then some 500 Rust crates.' \
   'On two slow cores that takes about $(BUILD_TIME). Later builds compile only what has changed.'
 @$(rocksdb)
 MAKEFLAGS= cargo build $(WORKSPACE) $(TARGET:%=--target %) $(1)

@@ -82,3 +82,6 @@ macro_rules! skip_unless {
         }
     };
 }
+
+// Only tests use it. Cargo.toml says why it is a dependency all the same.
+use kube as _;

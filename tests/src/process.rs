@@ -25,7 +25,7 @@ pub fn barque() -> PathBuf {
         return path;
     }
     let own = std::env::current_exe().expect("a process knows its executable");
-    let found = own.ancestors().skip(1).take(3).map(|directory| directory.join("barque")).find(|path| path.is_file());
+    let found = own.ancestors().skip(1).take(5).map(|directory| directory.join("barque")).find(|path| path.is_file());
     found.unwrap_or_else(|| panic!("no `barque` near {}: run `cargo build -p barque` or set BARQUE_BIN", own.display()))
 }
 

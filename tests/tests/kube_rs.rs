@@ -109,7 +109,7 @@ async fn typed(client: &Client, namespace: &str) {
     assert_eq!(names, ["page-0", "page-1", "page-2", "page-3", "page-4"]);
     maps.delete_collection(&DeleteParams::default(), &ListParams::default()).await.unwrap();
     let spaces: Api<Namespace> = Api::all(client.clone());
-    assert!(spaces.get(namespace).await.unwrap().status.unwrap().phase.as_deref() == Some("Active"));
+    assert_eq!(spaces.get(namespace).await.unwrap().status.unwrap().phase.as_deref(), Some("Active"));
 }
 
 async fn informers(client: &Client, namespace: &str) {

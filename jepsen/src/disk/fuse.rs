@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    AccessFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
-    ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    AccessFlags, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use rand::RngExt;
 use tokio::time::Instant;
@@ -23,8 +23,6 @@ const JOURNAL: Duration = Duration::from_secs(5);
 /// Nothing is cached, and closing a file has nothing to wait for.
 const OPENED: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_NOFLUSH);
 const BLOCK: u32 = 4096;
-/// `FALLOC_FL_KEEP_SIZE`: room for later, which nobody can see.
-const KEEP_SIZE: i32 = 1;
 
 /// What is wrong with a disk.
 #[derive(Debug, Clone, Copy, Default)]
@@ -178,23 +176,13 @@ impl Filesystem for Mounted {
         &self,
         _: &Request,
         number: INodeNo,
-        _mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
-        _handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<fuser::BsdFileFlags>,
+        changes: SetAttr,
+        _: Option<FileHandle>,
         _kill: bool,
         reply: ReplyAttr,
     ) {
         let changed = self.with(|state| {
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 if !state.has_room(number.0, size) {
                     return Err(Refusal::NoSpace);
                 }
@@ -211,7 +199,17 @@ impl Filesystem for Mounted {
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, _: Owner, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _mode: Mode,
+        _umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         self.entry(self.with(|state| state.volume.create(parent.0, name, true)), reply);
     }
 
@@ -256,11 +254,12 @@ impl Filesystem for Mounted {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
-        _umask: u32,
-        _flags: i32,
+        _mode: Mode,
+        _umask: Mode,
+        _: OpenFlags,
         _kill: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let created = self.with(|state| {
@@ -386,14 +385,15 @@ impl Filesystem for Mounted {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let end = offset + length;
         let result = self.with(|state| match mode {
             _ if !state.has_room(number.0, end) => Err(Refusal::NoSpace),
-            KEEP_SIZE => Ok(()),
-            0 => {
+            // Room for later, which nobody can see.
+            FallocateFlags::FALLOC_FL_KEEP_SIZE => Ok(()),
+            _ if mode.is_empty() => {
                 let now = state.volume.file(number.0).map_or(0, |file| file.content.len() as u64);
                 if end > now { state.volume.resize(number.0, end) } else { Ok(()) }
             }

@@ -206,7 +206,7 @@ impl fmt::Display for LabelSelector {
 fn requirement(key: &str, operator: Operator, values: Vec<String>) -> Result<Requirement, String> {
     let mut problems = Vec::new();
     let shown = Value::from(values.clone());
-    check_key(key).map_or_else(|text| problems.push(text), |()| ());
+    check_key(key).unwrap_or_else(|text| problems.push(text));
     match operator {
         Operator::In | Operator::NotIn if values.is_empty() => {
             problems.push(format!(

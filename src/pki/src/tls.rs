@@ -10,6 +10,7 @@ use barque_process::files::{self, FileError};
 use barque_raft_model::tls::master_of;
 use barque_settings::{CertificateSettings, TlsConfig};
 use barque_tls::Verifier;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -84,6 +85,11 @@ pub fn install_provider() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
+/// The process's cryptography: aws-lc-rs, unless another was installed.
+fn provider() -> Arc<CryptoProvider> {
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+}
+
 fn certificates(pem: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<_, _>>()
@@ -103,7 +109,8 @@ fn roots(pem: &str) -> Result<RootCertStore, TlsError> {
 /// # Errors
 /// When it is none.
 pub fn verifier(authority: &str) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    Ok(WebPkiClientVerifier::builder(Arc::new(roots(authority)?)).allow_unauthenticated().build()?)
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(authority)?), provider());
+    Ok(builder.allow_unauthenticated().build()?)
 }
 
 /// The proxies that are believed when they name users, if there are any.
@@ -141,7 +148,8 @@ pub fn api_server(pem: &Pem, proxy: Option<&Arc<FrontProxy>>) -> Result<ServerCo
     };
     let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes());
     let key = key.map_err(|source| TlsError::Pem { what: "key", source })?;
-    let mut config = ServerConfig::builder()
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(certificates(&pem.certificate, "certificate")?, key)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

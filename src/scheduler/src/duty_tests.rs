@@ -89,7 +89,7 @@ impl Client for FakeClient {
             WriteKind::Create(object) => self.put(key, &object, vec![]).await,
             WriteKind::Bind { node, .. } => {
                 let refused =
-                    self.refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+                    self.refusals.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
                 if refused {
                     return Err(StatusError::internal("not today"));
                 }

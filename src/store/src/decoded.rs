@@ -50,7 +50,7 @@ impl Budget {
     }
 
     pub(crate) fn reserve(&'static self, bytes: usize) -> Option<Reservation> {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(bytes)).ok()?;
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(bytes)).ok()?;
         Some(Reservation(self, bytes))
     }
 }

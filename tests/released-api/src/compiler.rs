@@ -1,6 +1,6 @@
 //! Compiles uses, and tells which of them fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -112,10 +112,17 @@ impl Cargo {
         errors_in(file, &output, json_lines(&output.stdout).iter().map(|line| &line["message"]))
     }
 
-    /// The library of a crate that has only one.
-    pub fn library(&self, name: &str) -> PathBuf {
-        let artifact = self.messages.iter().find(|message| message["target"]["name"] == name);
-        artifact.unwrap_or_else(|| panic!("{name} is not built"))["filenames"][0].as_str().unwrap().into()
+    /// The compiler's arguments to link crates that are built once each.
+    pub fn link_arguments(&self, names: &[&str]) -> BTreeSet<String> {
+        let mut arguments = BTreeSet::new();
+        for message in &self.messages {
+            let name = message["target"]["name"].as_str().unwrap_or_default();
+            for file in message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                arguments.insert(format!("-Ldependency={}", Path::new(file).parent().unwrap().display()));
+                arguments.extend(names.contains(&name).then(|| format!("--extern={name}={file}")));
+            }
+        }
+        arguments
     }
 
     /// Where the build script of a workspace member has written.
@@ -127,8 +134,8 @@ impl Cargo {
     }
 }
 
-/// The profile of this test, whose program is in `PROFILE/deps`.
+/// The profile of this test, whose program is in `PROFILE/build/PACKAGE/HASH/out`.
 fn profile() -> String {
     let program = std::env::current_exe().unwrap();
-    program.ancestors().nth(2).unwrap().file_name().unwrap().to_string_lossy().replace("debug", "dev")
+    program.ancestors().nth(5).unwrap().file_name().unwrap().to_string_lossy().replace("debug", "dev")
 }

@@ -108,7 +108,7 @@ impl<'a> Scope<'a> {
             given.into_iter().filter_map(|it| if let GenericArgument::Type(it) = it { Some(it) } else { None });
         for parameter in alias.generics.type_params() {
             let argument =
-                types.next().map_or_else(|| inner.qualify(parameter.default.as_ref()?), |it| self.qualify(it))?;
+                types.next().map_or_else(|| inner.qualify(&parameter.default.as_ref()?.1), |it| self.qualify(it))?;
             inner.substitutes.insert(parameter.ident.to_string(), argument);
         }
         inner.qualify(&*alias.ty).filter(|_| alias.generics.lifetimes().next().is_none())
@@ -117,7 +117,7 @@ impl<'a> Scope<'a> {
 
 impl VisitMut for Scope<'_> {
     fn visit_type_mut(&mut self, node: &mut Type) {
-        if let Type::Path(TypePath { qself: None, path }) = node {
+        if let Type::Path(TypePath { qself: None, path, .. }) = node {
             if let Some(substitute) = self.substitutes.get(&path.segments[0].ident.to_string()) {
                 let rest: Vec<_> = path.segments.iter().skip(1).collect();
                 return *node =
@@ -174,7 +174,7 @@ pub fn name_lifetimes(node: &mut Type, name: &str) {
 
         // Functions have an elision of their own.
         fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
-        fn visit_type_bare_fn_mut(&mut self, _: &mut syn::TypeBareFn) {}
+        fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
     }
 
     Namer(syn::parse_str(name).unwrap()).visit_type_mut(node);

@@ -33,13 +33,8 @@ pub fn load_working_tree(cargo: &Cargo) -> Tree {
 fn run_build_script(package: &Path, cargo: &Cargo) -> PathBuf {
     let out_dir = package.join("out");
     if std::fs::create_dir(&out_dir).is_ok() {
-        let (mut compile, script) = (rustc(), out_dir.join("script"));
-        for name in GENERATORS {
-            let library = cargo.library(name);
-            compile.arg(format!("--extern={name}={}", library.display()));
-            compile.arg(format!("-Ldependency={}", library.parent().unwrap().display()));
-        }
-        run(compile.arg(package.join("build.rs")).arg("-o").arg(&script));
+        let script = out_dir.join("script");
+        run(rustc().args(cargo.link_arguments(&GENERATORS)).arg(package.join("build.rs")).arg("-o").arg(&script));
         run(Command::new(script).current_dir(package).env("OUT_DIR", &out_dir));
     }
     out_dir

@@ -220,6 +220,15 @@ fn enumeration(scope: &Scope<'_>, path: &Path, item: &ItemEnum) -> Option<Checks
     Some(checks)
 }
 
+fn receiver_type(kind: &syn::ReceiverKind) -> Type {
+    match kind {
+        syn::ReceiverKind::Value => parse_quote!(Self),
+        syn::ReceiverKind::Reference(_, lifetime, mutability) => parse_quote!(&#lifetime #mutability Self),
+        syn::ReceiverKind::Typed(_, written) => (**written).clone(),
+        _ => panic!("a receiver of an unknown kind"),
+    }
+}
+
 /// A function with the released signature, which calls today's.
 fn call(scope: &Scope<'_>, callee: TokenStream, signature: &Signature) -> TokenStream {
     let scope = scope.with_generics(&signature.generics);
@@ -234,7 +243,7 @@ fn call(scope: &Scope<'_>, callee: TokenStream, signature: &Signature) -> TokenS
         let (name, written) = (
             format_ident!("argument{index}"),
             match input {
-                FnArg::Receiver(it) => &*it.ty,
+                FnArg::Receiver(it) => &receiver_type(&it.kind),
                 FnArg::Typed(it) => &*it.ty,
             },
         );
@@ -274,7 +283,7 @@ fn implementation(scope: &Scope<'_>, block: &ItemImpl) -> Option<(String, Checks
     name_lifetimes(&mut own, "'static");
     let scope = scope.with_self(&own);
     let (generics, subject) = (scope.qualify(&block.generics)?, text(&own));
-    if let Some((_, implemented, _)) = &block.trait_ {
+    if let Some((implemented, _)) = &block.trait_ {
         let mut bound: Type = scope.qualify(&parse_quote!(#implemented))?;
         name_lifetimes(&mut bound, "'static");
         let what = format!("impl {}", text(&bound));

@@ -54,7 +54,7 @@ impl Story {
     pub fn draw(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let nature = Nature { ordered: random.random(), indexed: random.random() };
-        let hardship = Some(Hardship::ALL).filter(|_| random.random_ratio(3, 4));
+        let hardship = random.random_ratio(3, 4).then_some(Hardship::ALL);
         let hardship = hardship.and_then(|all| all.choose(&mut random).copied());
         // What each has been, if it could stay so.
         let mut earlier: Vec<(Workload, Value)> = Vec::new();
@@ -217,7 +217,7 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
                 Ok(played) => {
                     let difference = difference(&fresh, &without_past(&played.end));
                     let restless = format!("  in the last minute there were writes: {:#?}", played.restless);
-                    let problem = difference.or_else(|| Some(restless).filter(|_| !played.restless.is_empty()));
+                    let problem = difference.or_else(|| (!played.restless.is_empty()).then_some(restless));
                     problem.map(|problem| (problem, Some(played)))
                 }
                 Err(error) => Some((error, None)),

@@ -312,7 +312,7 @@ impl Clients {
                 sleep(thinks).await;
                 let txn = Txn {
                     request_id: RequestId(request),
-                    actor_term: Some(leadership.term).filter(|_| clients.bug != Some(Bug::Unfenced)),
+                    actor_term: (clients.bug != Some(Bug::Unfenced)).then_some(leadership.term),
                     preconditions: Vec::new(),
                     ops: vec![Op::Put(key(DUTIES, "duty"), draft("duty", value))],
                 };

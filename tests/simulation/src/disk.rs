@@ -79,5 +79,5 @@ impl Disk {
 /// The synced length of each file, by the number of its inode.
 fn synced(notes: &[u8]) -> HashMap<u64, u64> {
     let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
-    notes.chunks_exact(16).map(|note| (number(&note[..8]), number(&note[8..]))).collect()
+    notes.as_chunks::<16>().0.iter().map(|note| (number(&note[..8]), number(&note[8..]))).collect()
 }

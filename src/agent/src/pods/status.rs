@@ -157,7 +157,7 @@ impl Context<'_> {
             self.before(name).and_then(|before| before.resources.clone())
         } else {
             // Also if there are none: clients look into them.
-            Some(container.resources.clone().unwrap_or_default()).filter(|_| kind != Kind::Ephemeral)
+            (kind != Kind::Ephemeral).then(|| container.resources.clone().unwrap_or_default())
         };
         status.last_state = records.get(1).and_then(|older| older.exit().map(|exit| terminated(&older.id, exit)));
         if status.last_state.is_none() && record.restarts > 0 {

@@ -291,7 +291,7 @@ impl Bucket {
             let etags = etags.iter().map(String::as_str);
             let action = self.urls.complete_multipart_upload(Some(&self.credentials), key, id, etags);
             let url = action.sign(SIGNATURE_LIFETIME);
-            self.post(url, action.body())
+            self.post(url, action.body().map_err(|_| S3Error::Invalid("a part's ETag is not text"))?)
         };
         // S3 sends the status 200 before it knows the outcome.
         let body = document(self.send(UPLOAD, request, PART_TIMEOUT).await?).await?;

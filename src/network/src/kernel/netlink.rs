@@ -1,9 +1,11 @@
 //! Links, addresses and routes, through `rtnetlink`.
 
+use std::future::ready;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use ipnet::IpNet;
 use nix::errno::Errno;
 use rtnetlink::packet_route::AddressFamily;
@@ -12,7 +14,8 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
-use rtnetlink::{Handle, RouteMessageBuilder};
+use rtnetlink::proto::NetlinkProtoError;
+use rtnetlink::{AddressMessageBuilder, Handle, RouteMessageBuilder};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::NetworkError;
@@ -20,6 +23,8 @@ use crate::topology::{Host, Interface, POD_PREFIX, TUNNEL_PREFIX};
 
 /// Marks Barque's routes: `ip route show proto 98`. Unassigned in `rtnetlink.h`.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(98);
+/// How often a table that keeps changing is read before that counts as a failure.
+const DUMP_ATTEMPTS: u32 = 40;
 
 /// A route of the main table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +46,7 @@ impl Route {
     }
 
     fn message(&self) -> RouteMessage {
-        let mut route = RouteMessageBuilder::<IpAddr>::new().protocol(PROTOCOL).priority(self.metric);
+        let mut route = RouteMessageBuilder::<IpAddr>::new_static().protocol(PROTOCOL).priority(self.metric);
         route = match (self.interface, self.gateway) {
             (None, _) => route.kind(RouteType::Unreachable),
             (Some(index), None) => route.output_interface(index).scope(RouteScope::Link),
@@ -97,6 +102,43 @@ pub fn failed(action: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> Net
     }
 }
 
+/// Reads a whole table of the kernel, and starts again if the table changed meanwhile.
+pub async fn dump<T, S>(what: &str, request: impl Fn() -> S) -> Result<Vec<T>, NetworkError>
+where
+    S: Stream<Item = Result<T, rtnetlink::Error>>,
+{
+    // A socket is busy until the rest of an interrupted dump has been read.
+    let is_transient = |error: &rtnetlink::Error| match error {
+        rtnetlink::Error::NetlinkError(message) => message.to_io().kind() == io::ErrorKind::ResourceBusy,
+        other => matches!(other, rtnetlink::Error::IncompleteDump),
+    };
+    // Another program's entry that the library cannot decode must not stop the node's network.
+    let is_kept = |entry: &Result<T, rtnetlink::Error>| match entry {
+        Err(rtnetlink::Error::NetlinkProtoError(error @ NetlinkProtoError::MalformedMessage { .. })) => {
+            tracing::debug!(%error, "skipped one of the kernel's {what}");
+            false
+        }
+        _ => true,
+    };
+    let mut attempt = 1;
+    loop {
+        match request().filter(|entry| ready(is_kept(entry))).try_collect().await {
+            Err(error) if is_transient(&error) && attempt < DUMP_ATTEMPTS => {}
+            result => return result.map_err(failed(format!("list {what}"))),
+        }
+        tokio::time::sleep(Duration::from_millis(attempt.into())).await;
+        attempt += 1;
+    }
+}
+
+/// The message that gives an interface a single address, usable at once.
+pub fn single_address(index: u32, address: IpAddr) -> AddressMessage {
+    let length = IpNet::from(address).prefix_len();
+    let mut message = AddressMessageBuilder::<IpAddr>::new().ifindex(index).address(address, length).build();
+    message.header.flags.set(AddressHeaderFlags::NoDad, address.is_ipv6());
+    message
+}
+
 /// Treats one error code as success.
 pub fn unless(errno: Errno, result: Result<(), NetworkError>) -> Result<(), NetworkError> {
     result.or_else(|error| if error.is(errno) { Ok(()) } else { Err(error) })
@@ -127,7 +169,7 @@ pub fn is_virtual_ip(message: &AddressMessage) -> bool {
 #[derive(Debug)]
 pub struct Netlink {
     pub handle: Handle,
-    _connection: AbortOnDropHandle<()>,
+    _connection: AbortOnDropHandle<Result<(), NetlinkProtoError>>,
 }
 
 impl Netlink {
@@ -138,7 +180,7 @@ impl Netlink {
     }
 
     pub async fn link(&self, name: &str) -> Result<Option<LinkMessage>, NetworkError> {
-        let found = self.handle.link().get().match_name(name).execute().try_collect::<Vec<_>>().await;
+        let found = self.handle.link().dump().match_name(name).execute().try_collect::<Vec<_>>().await;
         match found.map_err(failed(format!("look up {name}"))) {
             Err(error) if error.is(Errno::ENODEV) => Ok(None),
             found => Ok(found?.pop()),
@@ -153,12 +195,12 @@ impl Netlink {
 
     pub async fn delete_link(&self, name: &str) -> Result<(), NetworkError> {
         let Some(link) = self.link(name).await? else { return Ok(()) };
-        let deleted = self.handle.link().del(link.header.index).execute().await;
+        let deleted = self.handle.link().del_ifindex(link.header.index).execute().await;
         unless(Errno::ENODEV, deleted.map_err(failed(format!("delete {name}"))))
     }
 
     pub async fn addresses(&self) -> Result<Vec<AddressMessage>, NetworkError> {
-        self.handle.address().get().execute().try_collect().await.map_err(failed("list addresses"))
+        dump("addresses", || self.handle.address().dump().execute()).await
     }
 
     /// Adds a single address, usable at once. `edit` may amend the request.
@@ -168,33 +210,35 @@ impl Netlink {
         address: IpAddr,
         edit: impl FnOnce(&mut AddressMessage),
     ) -> Result<(), NetworkError> {
-        let mut request = self.handle.address().add(index, address, IpNet::from(address).prefix_len());
-        let message = request.message_mut();
-        message.attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
-        message.header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
-        edit(message);
+        let mut message = single_address(index, address);
+        edit(&mut message);
+        let request = self.handle.address().add(message);
         unless(Errno::EEXIST, request.execute().await.map_err(failed(format!("add the address {address}"))))
     }
 
-    /// Barque's routes, or else those that others added by hand or by a daemon.
-    pub async fn routes(&self, ours: bool) -> Result<Vec<Route>, NetworkError> {
+    /// The IPv4 and IPv6 routes of all tables.
+    pub async fn all_routes(&self) -> Result<Vec<RouteMessage>, NetworkError> {
         let mut routes = Vec::new();
-        for query in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-            let all: Vec<_> =
-                self.handle.route().get(query).execute().try_collect().await.map_err(failed("list routes"))?;
-            let wanted = all.iter().filter(|RouteMessage { header, .. }| {
-                header.table == RouteHeader::RT_TABLE_MAIN
-                    && header.protocol != RouteProtocol::Kernel
-                    && (header.protocol == PROTOCOL) == ours
-            });
-            routes.extend(wanted.filter_map(Route::parse));
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            routes.extend(dump("routes", || self.handle.route().dump().match_family(family).execute()).await?);
         }
         Ok(routes)
     }
 
+    /// Barque's routes, or else those that others added by hand or by a daemon.
+    pub async fn routes(&self, ours: bool) -> Result<Vec<Route>, NetworkError> {
+        let all = self.all_routes().await?;
+        let wanted = all.iter().filter(|RouteMessage { header, .. }| {
+            header.table == RouteHeader::RT_TABLE_MAIN
+                && header.protocol != RouteProtocol::Kernel
+                && (header.protocol == PROTOCOL) == ours
+        });
+        Ok(wanted.filter_map(Route::parse).collect())
+    }
+
     /// Adds a route, or replaces the one with its destination and metric.
     pub async fn put_route(&self, route: &Route) -> Result<(), NetworkError> {
-        let request = self.handle.route().add(route.message()).replace();
+        let request = self.handle.route().replace(route.message());
         request.execute().await.map_err(failed(format!("add the route to {}", route.to)))
     }
 
@@ -208,8 +252,7 @@ impl Netlink {
         let mut addresses = self.addresses().await?;
         let is_ours = |it: &AddressAttribute| matches!(it, AddressAttribute::Label(label) if label.starts_with("lo:bq") || label.starts_with(POD_PREFIX));
         addresses.retain(|address| !address.attributes.iter().any(is_ours) && !is_virtual_ip(address));
-        let links: Vec<_> =
-            self.handle.link().get().execute().try_collect().await.map_err(failed("list interfaces"))?;
+        let links = dump("interfaces", || self.handle.link().dump().execute()).await?;
         let interfaces = links.into_iter().map(|link| {
             let index = link.header.index;
             let addresses = addresses.iter().filter(|it| it.header.index == index).filter_map(address_of).collect();
@@ -228,5 +271,26 @@ impl Netlink {
         let interfaces = interfaces.collect();
         let routes = self.routes(false).await?.iter().filter(|it| it.interface.is_some()).map(|it| it.to).collect();
         Ok(Host { interfaces, routes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_interrupted_dump_is_repeated_and_never_returned_in_part() {
+        for (interruptions, expected) in [(0, Some(vec![1, 2])), (3, Some(vec![1, 2])), (DUMP_ATTEMPTS, None)] {
+            let attempts = Cell::new(0);
+            let request = || {
+                let is_interrupted = attempts.replace(attempts.get() + 1) < interruptions;
+                stream::iter([Ok(1), if is_interrupted { Err(rtnetlink::Error::IncompleteDump) } else { Ok(2) }])
+            };
+            assert_eq!(dump("numbers", request).await.ok(), expected);
+        }
     }
 }

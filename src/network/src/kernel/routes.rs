@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use nix::errno::Errno;
 use rtnetlink::packet_route::AddressFamily;
@@ -13,9 +12,9 @@ use rtnetlink::packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlag
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use rtnetlink::{LinkUnspec, LinkVxlan};
+use rtnetlink::{LinkUnspec, LinkVxlan, NeighbourMessageBuilder};
 
-use super::netlink::{Netlink, Route, address_of, failed, unless};
+use super::netlink::{Netlink, Route, address_of, dump, failed, unless};
 use super::{routing_rules, sysctl};
 use crate::NetworkError;
 use crate::topology::{Interface, PeerRoute, Plan, Tag, Tunnel, gateway};
@@ -218,7 +217,8 @@ pub(super) async fn bring_up(netlink: &Netlink, name: &str, mtu: u32, plan: &Pla
         link.header.flags.contains(LinkFlags::Up) && link.attributes.contains(&LinkAttribute::Mtu(mtu))
     };
     if !netlink.link(name).await?.is_some_and(is_up) {
-        let raised = netlink.handle.link().set(LinkUnspec::new_with_index(index).mtu(mtu).up().build()).execute().await;
+        let raised =
+            netlink.handle.link().set(LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build()).execute().await;
         raised.map_err(failed(format!("bring {name} up")))?;
     }
     for own in plan.pod_cidrs.iter().map(gateway) {
@@ -238,9 +238,8 @@ async fn neighbours(
     family: AddressFamily,
     mut missing: BTreeSet<(IpAddr, [u8; 6])>,
 ) -> Result<(), NetworkError> {
-    let neighbours = netlink.handle.neighbours();
-    let found = neighbours.get().set_address_family(family).execute().try_collect::<Vec<_>>().await;
-    for mut entry in found.map_err(failed("list neighbours"))? {
+    let neighbours = netlink.handle.neighbour();
+    for mut entry in dump("neighbours", || neighbours.dump().match_family(family).execute()).await? {
         let is_permanent = family == AddressFamily::Bridge || entry.header.state == NeighbourState::Permanent;
         if entry.header.ifindex == index && is_permanent && pair(&entry).is_some_and(|pair| !missing.remove(&pair)) {
             entry.attributes.retain(|it| {
@@ -250,11 +249,10 @@ async fn neighbours(
         }
     }
     for (address, mac) in missing {
-        let request = match family {
-            AddressFamily::Bridge => neighbours.add_bridge(index, &mac).destination(address).flags(NeighbourFlags::Own),
-            _ => neighbours.add(index, address).link_layer_address(&mac),
-        };
-        request.replace().execute().await.map_err(failed(format!("add the neighbour {address}")))?;
+        let flags = if family == AddressFamily::Bridge { NeighbourFlags::Own } else { NeighbourFlags::empty() };
+        let entry = NeighbourMessageBuilder::new().family(family).ifindex(index).flags(flags);
+        let request = neighbours.replace(entry.destination(address).link_layer_address(&mac).build());
+        request.execute().await.map_err(failed(format!("add the neighbour {address}")))?;
     }
     Ok(())
 }
@@ -289,7 +287,7 @@ mod tests {
             return;
         }
         let (netlink, tag, source) = (Netlink::open().unwrap(), Tag::of("cluster"), Ipv4Addr::new(169, 254, 32, 1));
-        netlink.handle.link().set(LinkUnspec::new_with_index(LOOPBACK).up().build()).execute().await.unwrap();
+        netlink.handle.link().set(LinkUnspec::new_with_ifindex(LOOPBACK).up().build()).execute().await.unwrap();
         own_address(&netlink, tag, source).await.unwrap();
         let [covered, bare, wide] =
             ["10.96.0.0/16", "172.20.0.0/16", "10.0.0.0/8"].map(|it| it.parse::<IpNet>().unwrap());

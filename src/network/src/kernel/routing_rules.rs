@@ -8,12 +8,12 @@ use std::net::IpAddr;
 use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use nix::errno::Errno;
-use rtnetlink::IpVersion;
+use rtnetlink::RuleMessageBuilder;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol};
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use rtnetlink::packet_route::rule::{RuleAttribute, RuleMessage};
 
-use super::netlink::{Netlink, failed, unless};
+use super::netlink::{Netlink, dump, failed, unless};
 use crate::NetworkError;
 
 /// Before those of Tailscale, which begin at 5210, and after the low numbers that administrators choose.
@@ -39,8 +39,8 @@ fn marks() -> [RuleAttribute; 2] {
 /// Leaves one rule for each of these ranges, which are those of all clusters on the machine.
 pub async fn reconcile(netlink: &Netlink, mut wanted: BTreeSet<IpNet>) -> Result<(), NetworkError> {
     let mut rules: Vec<RuleMessage> = Vec::new();
-    for version in [IpVersion::V4, IpVersion::V6] {
-        let listed = netlink.handle.rule().get(version).execute().try_collect::<Vec<_>>().await;
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let listed = dump("routing rules", || netlink.handle.rule().dump().match_family(family).execute()).await;
         // A family that the kernel lacks must not affect the other.
         rules.extend(listed.into_iter().flatten());
     }
@@ -53,10 +53,9 @@ pub async fn reconcile(netlink: &Netlink, mut wanted: BTreeSet<IpNet>) -> Result
     }
     wanted.retain(|to| !found.contains(to));
     for to in wanted {
-        let mut request = netlink.handle.rule().add().action(RuleAction::ToTable);
-        let rule = request.message_mut();
-        (rule.header.family, rule.header.dst_len) = (family(to.addr()), to.prefix_len());
-        rule.attributes.extend(marks().into_iter().chain([RuleAttribute::Destination(to.addr())]));
+        let mut rule = RuleMessageBuilder::<IpAddr>::new().destination_prefix(to.addr(), to.prefix_len()).build();
+        rule.attributes.extend(marks());
+        let request = netlink.handle.rule().add(rule);
         unless(Errno::EEXIST, request.execute().await.map_err(failed(format!("add a routing rule for {to}"))))?;
     }
     Ok(())
@@ -65,11 +64,13 @@ pub async fn reconcile(netlink: &Netlink, mut wanted: BTreeSet<IpNet>) -> Result
 /// The table and the interface's index by which the kernel would reach an address, if that table is none of its own.
 pub async fn diversion(netlink: &Netlink, to: IpAddr) -> Option<(u32, u32)> {
     let mut query = RouteMessage::default();
-    (query.header.address_family, query.header.flags) = (family(to), RouteFlags::LookupTable);
+    query.header.address_family = family(to);
+    // IPv6 always reports the table, and refuses the flag.
+    query.header.flags.set(RouteFlags::LookupTable, to.is_ipv4());
     query.header.destination_prefix_length = IpNet::from(to).prefix_len();
     query.attributes.push(RouteAttribute::Destination(to.into()));
     // An address that no Pod has is unreachable, which is an error here.
-    let found: Vec<RouteMessage> = netlink.handle.route().get(query).execute().try_collect().await.ok()?;
+    let found: Vec<RouteMessage> = netlink.handle.route().lookup(query).ok()?.execute().try_collect().await.ok()?;
     let (mut table, mut interface) = (None, None);
     for attribute in &found.first()?.attributes {
         match attribute {
@@ -117,5 +118,20 @@ mod tests {
         }
         reconcile(&netlink, BTreeSet::new()).await.unwrap();
         assert_eq!(ip("rule\n").await, before);
+    }
+
+    #[tokio::test]
+    async fn a_rule_keeps_an_ipv6_range_from_a_vpn() {
+        if !barque_prerequisites::check(nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok(), "root") {
+            return;
+        }
+        ip("link add vpn up type veth\nlink set veth0 up\nroute add ::/0 dev vpn table 51820\n\
+            rule add pref 5270 to fd00::/8 lookup 51820\nroute add unreachable fd00:10::/64\n")
+        .await;
+        let netlink = Netlink::open().unwrap();
+        let table = async || diversion(&netlink, "fd00:10::2".parse().unwrap()).await.map(|(table, _)| table);
+        assert_eq!(table().await, Some(51820));
+        reconcile(&netlink, BTreeSet::from(["fd00:10::/64".parse().unwrap()])).await.unwrap();
+        assert_eq!(table().await, None);
     }
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 use ipnet::IpNet;
 use nix::sched::{CloneFlags, setns};
 use rtnetlink::packet_route::link::{InfoData, InfoVeth};
-use rtnetlink::{LinkUnspec, LinkVeth};
+use rtnetlink::{LinkUnspec, LinkVeth, NeighbourMessageBuilder};
 
 use super::netlink::{Netlink, Route, failed};
 use super::sysctl;
@@ -40,7 +40,7 @@ pub async fn create(host: &Netlink, plan: &Plan, attachment: &Attachment, netns:
     let netns = File::open(netns).map_err(NetworkError::system("open the sandbox's network namespace"))?;
     let name = attachment.interface();
     let inner = LinkUnspec::new_with_name(INTERFACE).mtu(plan.pod_mtu).setns_by_fd(netns.as_raw_fd()).build();
-    let pair = LinkVeth::new(&name, INTERFACE).set_info_data(InfoData::Veth(InfoVeth::Peer(inner)));
+    let pair = LinkVeth::new(&name, INTERFACE).set_info_data(InfoData::Veth(vec![InfoVeth::Peer(inner)]));
     let pair = pair.mtu(plan.pod_mtu).address(HOST_MAC.to_vec()).build();
     host.handle.link().add(pair).execute().await.map_err(failed(format!("create {name}")))?;
     configure_host(host, plan, attachment).await?;
@@ -54,8 +54,10 @@ pub async fn create(host: &Netlink, plan: &Plan, attachment: &Attachment, netns:
         pod.put_route(&Route { gateway: Some(gateway), ..Route::on(index, IpNet::new_assert(address, 0).trunc()) })
             .await?;
         // Multicast, which neighbour discovery needs, starts up to a second later.
-        let neighbour = pod.handle.neighbours().add(index, gateway).link_layer_address(&HOST_MAC).replace();
-        neighbour.execute().await.map_err(failed("add the gateway as a neighbour"))?;
+        let neighbour =
+            NeighbourMessageBuilder::new().ifindex(index).destination(gateway).link_layer_address(&HOST_MAC);
+        let request = pod.handle.neighbour().replace(neighbour.build());
+        request.execute().await.map_err(failed("add the gateway as a neighbour"))?;
     }
     // Reading a link makes the kernel process its pending carrier change.
     pod.link(INTERFACE).await?;
@@ -98,7 +100,7 @@ fn with_gateways(plan: &Plan, attachment: &Attachment) -> Vec<(IpAddr, IpAddr)> 
 
 async fn bring_up(netlink: &Netlink, name: &str) -> Result<u32, NetworkError> {
     let index = netlink.index(name).await?;
-    let request = netlink.handle.link().set(LinkUnspec::new_with_index(index).up().build());
+    let request = netlink.handle.link().set(LinkUnspec::new_with_ifindex(index).up().build());
     request.execute().await.map_err(failed(format!("bring {name} up")))?;
     Ok(index)
 }

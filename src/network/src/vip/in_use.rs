@@ -1,11 +1,9 @@
 //! Finds out whether another machine has an address, before it becomes a virtual IP.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
-use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute};
 use tokio::net::TcpStream;
@@ -13,7 +11,7 @@ use tokio::time::timeout;
 
 use super::interfaces::refusal;
 use crate::NetworkError;
-use crate::kernel::netlink::{Netlink, failed};
+use crate::kernel::netlink::{Netlink, dump};
 
 /// Any port makes the kernel resolve the address. This is that of `discard`.
 const PORT: u16 = 9;
@@ -22,17 +20,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// The next hops of this machine's routes.
 pub async fn gateways() -> Result<Vec<IpAddr>, NetworkError> {
-    let (netlink, mut found) = (Netlink::open()?, Vec::new());
-    for query in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-        let routes: Vec<_> =
-            netlink.handle.route().get(query).execute().try_collect().await.map_err(failed("list routes"))?;
-        found.extend(routes.iter().flat_map(|route| &route.attributes).filter_map(|attribute| match attribute {
-            RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
-            RouteAttribute::Gateway(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
-            _ => None,
-        }));
-    }
-    Ok(found)
+    let routes = Netlink::open()?.all_routes().await?;
+    let found = routes.iter().flat_map(|route| &route.attributes).filter_map(|attribute| match attribute {
+        RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
+        RouteAttribute::Gateway(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
+        _ => None,
+    });
+    Ok(found.collect())
 }
 
 fn is_reachable(neighbour: &NeighbourMessage, address: IpAddr) -> bool {
@@ -59,8 +53,7 @@ pub async fn check_unused(address: IpAddr) -> Result<(), NetworkError> {
         // A firewall drops the connection, but not ARP.
         _ => {
             let netlink = Netlink::open()?;
-            let all: Vec<_> =
-                netlink.handle.neighbours().get().execute().try_collect().await.map_err(failed("list neighbours"))?;
+            let all = dump("neighbours", || netlink.handle.neighbour().dump().execute()).await?;
             all.iter().any(|neighbour| is_reachable(neighbour, address))
         }
     };

@@ -43,7 +43,7 @@ impl Interfaces {
             own.iter().filter(|it| has_subnet(it.0) || Some(it.0.addr()) == fallback).map(|it| it.1).collect();
         let mut carriers = BTreeMap::new();
         for index in relevant {
-            let found = netlink.handle.link().get().match_index(index).execute().try_collect::<Vec<_>>().await;
+            let found = netlink.handle.link().dump().match_ifindex(index).execute().try_collect::<Vec<_>>().await;
             let link = match found.map_err(failed("read an interface's state")) {
                 Err(error) if error.is(Errno::ENODEV) => None,
                 found => found?.pop(),

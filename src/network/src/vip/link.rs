@@ -5,14 +5,13 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use nix::sys::socket::LinkAddr;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo};
 use socket2::{Domain, Socket, Type};
 
 use super::frames;
 use crate::NetworkError;
-use crate::kernel::netlink::{Netlink, failed};
+use crate::kernel::netlink::{Netlink, failed, single_address};
 
 /// Frames read in one go, so that a flood cannot hold up the caller.
 const MAX_FRAMES: usize = 256;
@@ -56,14 +55,11 @@ impl Link {
     /// Adds a virtual IP, or renews its lifetime. It is deprecated from the start,
     /// which marks it and keeps IPv6 from choosing it as a source.
     pub async fn lease(&self, netlink: &Netlink, address: IpAddr, lifetime: Duration) -> Result<(), NetworkError> {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = lifetime.as_secs() as u32;
-        let mut request =
-            netlink.handle.address().add(self.index, address, IpNet::from(address).prefix_len()).replace();
-        let message = request.message_mut();
-        message.attributes.retain(|it| !matches!(it, AddressAttribute::Broadcast(_)));
+        let mut message = single_address(self.index, address);
         message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
-        message.header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
+        let request = netlink.handle.address().replace(message);
         request.execute().await.map_err(failed(format!("add the virtual IP {address}")))
     }
 }

@@ -53,12 +53,19 @@ impl Authority {
     }
 }
 
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
 impl Authority {
     /// The server's side of TLS, with a new certificate.
     fn server(&self, organization: &str) -> ServerConfig {
-        let verifier = WebPkiClientVerifier::builder(Arc::new(self.roots())).allow_unauthenticated();
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()), provider()).allow_unauthenticated();
         let (chain, key) = self.issue("localhost", organization);
-        ServerConfig::builder()
+        ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("TLS versions")
             .with_client_cert_verifier(verifier.build().expect("a verifier"))
             .with_single_cert(chain, key)
             .expect("a certificate")
@@ -93,7 +100,10 @@ impl Server {
     }
 
     async fn connect(&self, user: Option<&str>, protocol: &[u8]) -> std::io::Result<TlsStream<TcpStream>> {
-        let builder = ClientConfig::builder().with_root_certificates(self.authority.roots());
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("TLS versions")
+            .with_root_certificates(self.authority.roots());
         let mut config = match user {
             Some(name) => {
                 let (chain, key) = self.authority.issue(name, "system:masters");

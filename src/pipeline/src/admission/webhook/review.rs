@@ -139,7 +139,7 @@ impl Review {
         let target = request.target;
         let requested = target.requested();
         let is_delete = request.operation == Operation::Delete;
-        let body = Some(object).filter(|_| !is_delete);
+        let body = (!is_delete).then_some(object);
         let mut review = Map::new();
         let mut put = |field: &str, value: Value| review.insert(field.to_owned(), value);
         put("kind", kind_of(row, request.subresource, object));
