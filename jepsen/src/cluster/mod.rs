@@ -172,7 +172,9 @@ impl Cluster {
                 .env("FAKETIME_NO_CACHE", "1")
                 // Time-outs run on the monotonic clock, which does not jump.
                 .env("DONT_FAKE_MONOTONIC", "1")
-                .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+                .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+                // libfaketime ends the timed waits of jemalloc's threads at once. With nothing to decay they have none.
+                .env("_RJEM_MALLOC_CONF", "dirty_decay_ms:0");
         }
         let start = Start { offset: self.has_said(&member.name) as usize, role: member.role, old: member.old };
         self.members[index].child = Some(command.spawn()?);

@@ -34,7 +34,8 @@ const SERVER_PARTS: &[(&str, Option<&str>)] = &[
 ];
 
 /// These log an error for every call that a shutdown interrupts. A real failure of Raft is logged where it occurs.
-const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off";
+/// netlink warns of each remaining entry of a dump that is interrupted and repeated.
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,netlink_proto=error";
 
 /// Repeats each directive of an earlier release for the crates that may hold that module.
 fn with_moved_targets(filter: &str) -> String {

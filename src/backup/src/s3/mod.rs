@@ -165,15 +165,7 @@ impl Bucket {
     async fn page(&self, action: &ListObjectsV2<'_>) -> Result<ListObjectsV2Response, S3Error> {
         let request = self.client.get(action.sign(SIGNATURE_LIFETIME));
         let body = document(self.send("list its backups", request, RESPONSE_TIMEOUT).await?).await?;
-        // The parser insists on Amazon's XML namespace. Google has another.
-        let parse = || {
-            let (_, rest) = body.split_once(LISTING)?.1.split_once('>')?;
-            ListObjectsV2::parse_response(&format!(
-                "{LISTING} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{rest}"
-            ))
-            .ok()
-        };
-        parse().ok_or(S3Error::Invalid("it is no list of objects"))
+        parse_listing(&body).ok_or(S3Error::Invalid("it is no list of objects"))
     }
 
     async fn send(&self, action: &'static str, request: RequestBuilder, wait: Duration) -> Result<Response, S3Error> {
@@ -297,6 +289,13 @@ impl Bucket {
         let body = document(self.send(UPLOAD, request, PART_TIMEOUT).await?).await?;
         error_code(&body).map_or(Ok(()), |_| Err(http::refused(UPLOAD, 200, &body, &self.credentials)))
     }
+}
+
+fn parse_listing(body: &str) -> Option<ListObjectsV2Response> {
+    // The parser insists on Amazon's XML namespace, where Google has another, and on Amazon's form of dates, which we do not use.
+    let rest = body.split_once(LISTING)?.1.split_once('>')?.1.replace("<LastModified>", "<Ignored>");
+    let rest = rest.replace("</LastModified>", "</Ignored>");
+    ListObjectsV2::parse_response(&format!("{LISTING} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{rest}")).ok()
 }
 
 /// A file that is read part by part, with the size and digest of what was read.

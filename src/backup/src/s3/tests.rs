@@ -127,3 +127,12 @@ async fn other_services_dialects_are_understood() {
         bucket.delete("gone").await.unwrap();
     }
 }
+
+#[test]
+fn a_listing_is_read_whatever_the_form_of_its_dates() {
+    for date in ["2026-01-02T03:04:05.000Z", "2026-01-02T03:04:05", "Fri, 02 Jan 2026 03:04:05 GMT"] {
+        let object = format!("<Contents><Key>a/LastModified></Key><LastModified>{date}</LastModified></Contents>");
+        let listing = super::parse_listing(&format!("<ListBucketResult>{object}</ListBucketResult>")).unwrap();
+        assert_eq!(listing.contents[0].key, "a/LastModified>");
+    }
+}

@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Once;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
@@ -115,7 +116,8 @@ where
     // Another program's entry that the library cannot decode must not stop the node's network.
     let is_kept = |entry: &Result<T, rtnetlink::Error>| match entry {
         Err(rtnetlink::Error::NetlinkProtoError(error @ NetlinkProtoError::MalformedMessage { .. })) => {
-            tracing::debug!(%error, "skipped one of the kernel's {what}");
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| tracing::warn!(%error, "cannot decode one of the kernel's {what}; it is ignored"));
             false
         }
         _ => true,
