@@ -77,7 +77,7 @@ impl Authority {
     /// When files cannot be written.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name("authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -94,7 +94,7 @@ impl Authority {
     /// When files cannot be written.
     #[must_use]
     pub fn issue(&self, names: &[&str]) -> (String, String) {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let base = names[0].replace('.', "-");
         let mut params = CertificateParams::new(names).expect("valid names");

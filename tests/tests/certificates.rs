@@ -68,7 +68,7 @@ fn put_due(cluster: &Cluster, directory: &Path, stem: &str, [group, name]: [&str
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     params.not_before = date_time_ymd(1971, 1, 1);
     params.not_after = date_time_ymd(2049, 12, 31);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = params.signed_by(&key, &issuer).unwrap().pem();
     std::fs::create_dir_all(directory).unwrap();
     std::fs::write(directory.join(format!("{stem}.key")), key.serialize_pem()).unwrap();

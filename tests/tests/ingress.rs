@@ -198,7 +198,7 @@ async fn a_new_cluster_serves_ingresses_and_gateways_until_the_add_on_is_disable
         // OpenSSL trusts only the first of two roots with one subject.
         let mut params = rcgen::CertificateParams::new([format!("{name}.test")]).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params.self_signed(&key).unwrap().pem();
         trusted += &certificate;
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "type": "kubernetes.io/tls",

@@ -143,7 +143,7 @@ async fn discover(client: &Client) -> BTreeMap<String, Known> {
 
 /// A request for a certificate, and a certificate, as objects hold them.
 fn papers() -> (String, String) {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let parameters = rcgen::CertificateParams::new(vec!["life.example.com".to_owned()]).unwrap();
     let request = parameters.serialize_request(&key).unwrap().pem().unwrap();
     let certificate = parameters.self_signed(&key).unwrap().pem();

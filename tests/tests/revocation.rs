@@ -51,7 +51,10 @@ fn issue(cluster: &Cluster, directory: &str, name: &str, group: &str) -> PathBuf
     params.distinguished_name.push(DnType::CommonName, name);
     params.distinguished_name.push(DnType::OrganizationName, group);
     (params.not_before, params.not_after) = (date_time_ymd(1971, 1, 1), date_time_ymd(2049, 12, 31));
-    let (key, path) = (KeyPair::generate().unwrap(), cluster.scratch().join(directory).join("own.crt"));
+    let (key, path) = (
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        cluster.scratch().join(directory).join("own.crt"),
+    );
     std::fs::create_dir(path.parent().unwrap()).unwrap();
     std::fs::write(path.with_extension("key"), key.serialize_pem()).unwrap();
     std::fs::write(&path, params.signed_by(&key, &issuer).unwrap().pem()).unwrap();

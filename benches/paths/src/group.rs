@@ -162,7 +162,7 @@ pub fn step(options: &[&str], run: impl AsyncFnOnce(&Path, usize, &str) -> Value
 
 /// Writes an authority and a certificate for each master.
 pub fn issue(directory: &Path) {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, "store");
@@ -170,7 +170,7 @@ pub fn issue(directory: &Path) {
     write("ca.crt".to_owned(), params.self_signed(&key).expect("signed").pem());
     let issuer = Issuer::new(params, key);
     for id in 1..=MEMBER_COUNT {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, format!("{MASTER_PREFIX}{id}"));

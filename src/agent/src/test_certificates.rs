@@ -15,7 +15,7 @@ pub(crate) struct Certificates {
 /// Fresh ones.
 pub(crate) fn certificates() -> Certificates {
     let dir = tempfile::tempdir().expect("a directory");
-    let ca_key = KeyPair::generate().expect("a key");
+    let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut ca = CertificateParams::new(Vec::<String>::new()).expect("parameters");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(DnType::CommonName, "test CA");
@@ -33,7 +33,7 @@ pub(crate) fn certificates() -> Certificates {
 impl Certificates {
     /// A certificate and its key.
     pub(crate) fn issue(&self, name: &str, organization: &str, san: &str) -> (String, String) {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = CertificateParams::new(vec![san.to_owned()]).expect("parameters");
         params.distinguished_name.push(DnType::CommonName, name);
         params.distinguished_name.push(DnType::OrganizationName, organization);

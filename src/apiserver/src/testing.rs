@@ -74,7 +74,7 @@ impl Cluster {
     pub async fn with_roles(self) -> Self {
         let context = RequestContext::internal("test", None);
         crate::auth::rbac::defaults::reconcile(&self.pipeline, &context).await.expect("roles");
-        let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
         let key = crate::auth::token::jwt::SigningKey::from_pem(&key).expect("a key");
         let tokens = Arc::new(ServiceAccountTokens::new(ServiceAccountOptions::default(), Some(key), Vec::new()));
         let store: Arc<dyn Store> = Arc::clone(&self.store) as _;

@@ -231,7 +231,11 @@ mod tests {
         if !organization.is_empty() {
             params.distinguished_name.push(DnType::OrganizationName, organization);
         }
-        let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let pem = params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap();
         let spec = json!({"signerName": signer, "request": STANDARD.encode(pem), "usages": usages, "expirationSeconds": 3_600});
         Object::from_value(json!({"metadata": {"name": "r"}, "spec": spec})).unwrap()
     }

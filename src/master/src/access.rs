@@ -306,7 +306,8 @@ mod tests {
         Authority::open_or_create(directory.path(), World::system().now()).unwrap();
         assert_eq!(keys(&config).unwrap(), 1);
         let other = directory.path().join("old.key");
-        std::fs::write(&other, rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
+        std::fs::write(&other, rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem())
+            .unwrap();
         let rotated = ServiceAccountsConfig { verification_keys: vec![other.clone()], ..config.clone() };
         assert_eq!(keys(&rotated).unwrap(), 2);
         std::fs::write(&other, "no key").unwrap();

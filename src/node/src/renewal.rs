@@ -92,7 +92,7 @@ pub async fn look(masters: &Masters, tls: &Tls) -> Result<bool, RenewalError> {
 }
 
 async fn renew(masters: &Masters, tls: &Tls) -> Result<(), RenewalError> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = CertificateParams::default().serialize_request(&key)?.pem()?;
     let issued = ask(masters, &read(&tls.ca), request).await?;
     if !is_certificate(&issued.certificate_pem) {
@@ -210,7 +210,7 @@ mod tests {
 
     /// A new self-signed certificate.
     fn certificate() -> String {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         CertificateParams::default().self_signed(&key).expect("signs").pem()
     }
 

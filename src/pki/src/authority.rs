@@ -204,7 +204,8 @@ impl Authority {
         }
         let accounts = directory.join(SERVICE_ACCOUNT_KEY);
         if !accounts.exists() {
-            let key = KeyPair::generate().map_err(|source| error("service accounts", source))?;
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(|source| error("service accounts", source))?;
             files::write_secret(&accounts, key.serialize_pem().as_bytes())?;
         }
         Self::open(&paths.certificate, &paths.key)
@@ -312,7 +313,7 @@ impl Authority {
     }
 
     fn issue(&self, subject: &Subject, now: Timestamp) -> Result<(String, String), rcgen::Error> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         Ok((self.signer.sign(leaf(subject, now)?, &key, None)?, key.serialize_pem()))
     }
 }
@@ -333,7 +334,7 @@ fn leaf(subject: &Subject, now: Timestamp) -> Result<CertificateParams, rcgen::E
 /// When no key can be made.
 pub fn new_request() -> Result<(String, String), PkiError> {
     let make = || -> Result<(String, String), rcgen::Error> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name("barque-join", None);
         Ok((key.serialize_pem(), params.serialize_request(&key)?.pem()?))
@@ -369,7 +370,7 @@ pub fn request_with(key: &str, subject: &Subject) -> Result<String, PkiError> {
 
 fn key_and_request(name: &str, group: &str, alternative_names: &[String]) -> Result<(String, String), PkiError> {
     let make = || -> Result<(String, String), rcgen::Error> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::new(alternative_names.to_vec())?;
         params.distinguished_name = distinguished_name(name, Some(group));
         Ok((key.serialize_pem(), params.serialize_request(&key)?.pem()?))
@@ -396,7 +397,7 @@ pub fn check_request(request: &str) -> Result<(), PkiError> {
 }
 
 fn new_authority(name: &str, of: Option<&str>, now: Timestamp) -> Result<(String, String), rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(name, of);
     set_validity(&mut params, now, CA_YEARS, 0);
@@ -645,7 +646,11 @@ mod tests {
         assert_eq!(trusted().len(), 1);
         assert!(signs(&leaf()));
         // A key that does not fit signs nothing.
-        std::fs::write(path.join("ca.key"), KeyPair::generate().unwrap().serialize_pem()).unwrap();
+        std::fs::write(
+            path.join("ca.key"),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem(),
+        )
+        .unwrap();
         assert!(matches!(open(), Err(PkiError::OtherKey { .. })));
     }
 

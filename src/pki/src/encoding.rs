@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_kubeconfigs_key_is_sec1_with_its_curve() {
         let p256 = [0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07_u8];
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let converted = kubeconfig_key(&key.serialize_pem());
         let der = PrivateSec1KeyDer::from_pem_slice(converted.as_bytes()).unwrap();
         assert_eq!(members(der.secret_sec1_der()).unwrap()[2], p256.as_slice());

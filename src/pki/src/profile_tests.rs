@@ -59,7 +59,7 @@ fn check_issued(directory: &Path) -> Vec<&'static str> {
 #[test]
 fn certificates_name_the_signing_key_throughout_the_rotation_of_a_users_ca() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, key) = (directory.path(), KeyPair::generate().unwrap());
+    let (path, key) = (directory.path(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1, 2, 3]);
@@ -87,7 +87,11 @@ fn alternative_names_are_critical_only_without_a_subject() {
         if is_empty {
             params.distinguished_name = DistinguishedName::new();
         }
-        let request = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let request = params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap();
         let der = inspect::certificates(&ca.sign_as_asked(&request, &WISH, now).unwrap()).remove(0);
         let (_, leaf) = X509Certificate::from_der(&der).unwrap();
         assert_eq!(leaf.subject_alternative_name().unwrap().unwrap().critical, is_empty);
@@ -97,7 +101,7 @@ fn alternative_names_are_critical_only_without_a_subject() {
 #[test]
 fn an_earlier_releases_certificate_is_reissued_once_with_its_key() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, key) = (directory.path(), KeyPair::generate().unwrap());
+    let (path, key) = (directory.path(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let now: Timestamp = "2020-02-01T00:00:00Z".parse().unwrap();
     let ca = Authority::open_or_create(path, now).unwrap();
     let ca_key = KeyPair::from_pem(&fs::read_to_string(path.join("ca.key")).unwrap()).unwrap();
@@ -124,5 +128,17 @@ fn an_earlier_releases_certificate_is_reissued_once_with_its_key() {
         assert!(inspect::is_pair(new.as_bytes(), key.serialize_pem().as_bytes()));
         assert_eq!(inspect::first(&new).unwrap().names, ["a.example"]);
         assert_eq!(pass(), new);
+    }
+}
+
+#[test]
+fn every_new_key_is_on_p256() {
+    let (directory, now) = (tempfile::tempdir().unwrap(), World::system().now());
+    let path = directory.path();
+    let admin = CertificatePaths { certificate: path.join("admin.crt"), key: path.join("admin.key") };
+    Authority::open_or_create(path, now).unwrap().ensure(&admin, &Subject::administrator(), now).unwrap();
+    let stored = ["ca.key", "admin.key"].map(|name| std::fs::read_to_string(path.join(name)).unwrap());
+    for key in stored.into_iter().chain([crate::request::new_key().unwrap()]) {
+        assert_eq!(KeyPair::from_pem(&key).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     }
 }

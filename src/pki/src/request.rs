@@ -6,8 +6,8 @@ use crate::authority::PkiError;
 
 /// A new ECDSA P-256 key, in PEM.
 pub fn new_key() -> Result<String, PkiError> {
-    let key =
-        KeyPair::generate().map_err(|source| PkiError::Certificate { subject: "a new key".to_owned(), source })?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map_err(|source| PkiError::Certificate { subject: "a new key".to_owned(), source })?;
     Ok(key.serialize_pem())
 }
 

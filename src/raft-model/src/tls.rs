@@ -237,7 +237,11 @@ mod tests {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         params.distinguished_name.push(DnType::OrganizationName, MASTERS_GROUP);
-        params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate").der().clone()
+        params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+            .expect("a certificate")
+            .der()
+            .clone()
     }
 
     /// Keeps a master from being taken for another one that came before it.

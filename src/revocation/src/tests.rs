@@ -23,7 +23,7 @@ fn with_key(subject: &str, key: &KeyPair) -> Credential {
 }
 
 fn credential(subject: &str) -> Credential {
-    with_key(subject, &KeyPair::generate().unwrap())
+    with_key(subject, &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
 }
 
 async fn commit(store: &MemoryStore, preconditions: Vec<Precondition>, op: Op) -> bool {
@@ -42,7 +42,7 @@ async fn put(store: &MemoryStore, resource: &str, name: &str, mut value: Value) 
 #[tokio::test]
 async fn a_revoked_key_is_refused_in_any_certificate() {
     let store = MemoryStore::new(Limits::default());
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     commit(&store, vec![], RevokedKey::default().put(&with_key("ci", &key).key)).await;
     let snapshot = store.view().snapshot();
     assert_eq!(with_key("other", &key).check(&snapshot), Err(Revoked::Key("other".into())));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
-use barque_api::json::{member, without_managed_fields};
+use barque_api::json::{RESERVED_PREFIX, member, without_managed_fields};
 use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use barque_api::{fencing, uniqueness};
@@ -165,6 +165,12 @@ impl Outline {
         // To cut them out takes less than to have the decoder skip them.
         let shorter = without_managed_fields(record.bytes());
         let text = std::str::from_utf8(shorter.as_deref().unwrap_or(&record.bytes()[..])).map_err(Error::custom)?;
+        // `RawValue` refuses a reserved key, which the first release stored. No outline has such a key's name.
+        Self::parse(record, text)
+            .or_else(|_| Self::parse(record, &text.replace(&format!("{{\"{RESERVED_PREFIX}"), "{\"")))
+    }
+
+    fn parse(record: &Record, text: &str) -> Result<Self, Error> {
         let Stored { metadata, spec, status } = serde_json::from_str(text)?;
         let (mut spec, status) = (spec.unwrap_or_default(), status.unwrap_or_default());
         let node_name: String = take(&mut spec, "nodeName")?;
@@ -307,6 +313,14 @@ mod tests {
     fn record(pod: Value) -> Record {
         let object = Object::from_value(pod).unwrap();
         Record::seal(Key::new("pods", "ns", object.name()), &Draft::encode(&object), Revision(1))
+    }
+
+    #[test]
+    fn a_pod_with_a_reserved_key_has_an_outline() {
+        let mut pod = pod("a");
+        let attributes = json!({"$serde_json::private::RawValue": "1"});
+        pod["spec"]["volumes"] = json!([{"name": "v", "csi": {"driver": "d", "volumeAttributes": attributes}}]);
+        assert_eq!(Outline::of(&record(pod)).unwrap().node_name, "node-a");
     }
 
     #[test]

@@ -107,7 +107,8 @@ mod tests {
         let mut params = rcgen::CertificateParams::new(vec!["a".to_owned()]).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, "system:node:a");
         params.not_after = rcgen::date_time_ymd(2030, 1, 2);
-        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let certificate =
+            params.self_signed(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
         let shown = read(certificate.der()).unwrap();
         let name = "system:node:a";
         assert_eq!((shown.subject.as_str(), shown.issuer.as_str(), shown.not_after), (name, name, 1_893_542_400));

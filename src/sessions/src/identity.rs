@@ -116,7 +116,8 @@ mod tests {
         let mut params = rcgen::CertificateParams::new(vec!["a".to_owned()]).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, "system:node:a");
         params.distinguished_name.push(rcgen::DnType::OrganizationName, "system:nodes");
-        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let certificate =
+            params.self_signed(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
         assert_eq!(Identity::from_certificate(certificate.der()), Some(Identity::Node("a".to_owned())));
         assert_eq!(Identity::from_certificate(b"nonsense"), None);
     }

@@ -151,7 +151,7 @@ mod tests {
     fn certificate(group: &str) -> CertificateDer<'static> {
         let mut params = CertificateParams::new(["api.test".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::OrganizationName, group);
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().der().clone()
     }
 
     fn accepts(verifier: &Verifier, certificate: &CertificateDer<'_>, name: &str) -> bool {

@@ -52,7 +52,7 @@ impl Credential {
     pub fn sign(cluster: &Cluster, params: &CertificateParams) -> Self {
         let ca = Self::load(cluster, "pki/ca");
         let issuer = Issuer::from_ca_cert_pem(&ca.certificate, KeyPair::from_pem(&ca.key).unwrap()).unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         Self { certificate: params.signed_by(&key, &issuer).unwrap().pem(), key: key.serialize_pem() }
     }
 

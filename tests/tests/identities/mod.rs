@@ -117,7 +117,11 @@ async fn submit_csr(client: &Client, node: &str, hosts: &[&str]) -> Value {
         ("kubelet-serving", "server auth")
     };
     let params = subject(&format!("system:node:{node}"), "system:nodes", hosts);
-    let pem = params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+    let pem = params
+        .serialize_request(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+        .unwrap()
+        .pem()
+        .unwrap();
     let spec =
         json!({"request": STANDARD.encode(pem), "signerName": format!("kubernetes.io/{signer}"), "usages": [usage]});
     client.post(CSRS, &json!({"metadata": {"generateName": "r-"}, "spec": spec})).await.unwrap().expect(201).json()

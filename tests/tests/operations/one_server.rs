@@ -83,7 +83,7 @@ async fn move_in(site: &Site) {
     site.step("the project moves in, and gets a certificate");
     site.sh("h1", "cd wiki; barque apply --move-in --yes").await.ok();
     assert_eq!(site.sh("h1", "docker ps -q -f name=wiki-web-1").await.ok(), "");
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = rcgen::CertificateParams::new(["wiki.test".to_owned()]).unwrap().self_signed(&key).unwrap();
     std::fs::write(site.dir().join("wiki.crt"), certificate.pem()).unwrap();
     std::fs::write(site.dir().join("wiki.key"), key.serialize_pem()).unwrap();

@@ -5,11 +5,8 @@
 //! `$serde_json::private::RawValue` by that key's string, parsed as JSON with
 //! a fresh depth limit. Nor does it bound its memory.
 
-use std::collections::BTreeMap;
-
-use serde::de::{DeserializeOwned, Error as _};
-use serde_json::value::RawValue;
-use serde_json::{Error, Map, Number, Value};
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde_json::{Deserializer, Error, Map, Number, Value};
 
 use crate::budget::{Budget, MAX_DECODED_BYTES, weight};
 use crate::schema::{MAX_PARSED_DEPTH, parse_json};
@@ -35,21 +32,38 @@ fn read_nested(json: &[u8], extra_depth: usize) -> Result<Value, Error> {
         Ok(decoded) => return Ok(decoded.value),
         Err(error) => error,
     };
-    let part = |raw: &RawValue| read_nested(raw.get().as_bytes(), extra_depth - 1);
-    match json.trim_ascii_start().first() {
-        Some(b'[') if extra_depth > 0 => {
-            serde_json::from_slice::<Vec<&RawValue>>(json)?.into_iter().map(part).collect()
-        }
-        Some(b'{') if extra_depth > 0 => {
-            let members: BTreeMap<String, &RawValue> = serde_json::from_slice(json)?;
-            members.into_iter().map(|(key, raw)| part(raw).map(|value| (key, value))).collect()
+    // Skipping checks the syntax at any depth.
+    serde_json::from_slice::<IgnoredAny>(json)?;
+    let part = |text: &[u8]| read_nested(text, extra_depth - 1);
+    match json.trim_ascii_start().split_first() {
+        Some((b'[', rest)) if extra_depth > 0 => parts(rest).map(part).collect(),
+        Some((b'{', rest)) if extra_depth > 0 => {
+            let parts: Vec<_> = parts(rest).collect();
+            parts
+                .as_chunks()
+                .0
+                .iter()
+                .map(|&[key, value]| Ok((serde_json::from_slice::<String>(key)?, part(value)?)))
+                .collect()
         }
         // The parser's rounding can take the largest floats out of range.
         _ => {
-            let text = serde_json::from_slice::<&RawValue>(json)?.get();
-            text.parse().ok().and_then(Number::from_f64).map(Value::Number).ok_or(error)
+            let number = str::from_utf8(json.trim_ascii()).ok().and_then(|text| text.parse().ok());
+            number.and_then(Number::from_f64).map(Value::Number).ok_or(error)
         }
     }
+}
+
+/// The texts of the items, or of the keys and values, that follow the opening bracket of valid JSON.
+/// `RawValue` would refuse one that has the reserved key.
+fn parts(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let mut values = Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let (part, tail) = rest.split_at(values.byte_offset());
+        rest = tail.trim_ascii_start().get(1..)?;
+        Some(part)
+    })
 }
 
 /// Parses another server's response. Every key is an ordinary key.
@@ -104,5 +118,22 @@ pub fn depth(value: &Value) -> usize {
         Value::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
         Value::Object(map) => 1 + map.values().map(depth).max().unwrap_or(0),
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_deep_object_is_read_with_reserved_keys_and_white_space() {
+        let level = |inner| json!({"$serde_json::private::RawValue": "1", "a": [1.5, [], {}, inner, null], "b": 2});
+        let value = (0..80).fold(json!("x"), |inner, _| level(inner));
+        for text in [value.to_string(), format!("{value:#}")] {
+            assert_eq!(read(text.as_bytes()).unwrap(), value);
+            assert!(read(&text.as_bytes()[..text.len() - 1]).is_err());
+        }
     }
 }

@@ -263,10 +263,6 @@ fn pair(entry: &NeighbourMessage) -> Option<(IpAddr, [u8; 6])> {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(v4)) => address = Some((*v4).into()),
             NeighbourAttribute::Destination(NeighbourAddress::Inet6(v6)) => address = Some((*v6).into()),
-            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-                address = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok();
-            }
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes[..].try_into().ok(),
             _ => {}
         }

@@ -126,8 +126,10 @@ mod tests {
             return;
         }
         ip("link add vpn up type veth\nlink set veth0 up\nroute add ::/0 dev vpn table 51820\n\
-            rule add pref 5270 to fd00::/8 lookup 51820\nroute add unreachable fd00:10::/64\n")
+            route add unreachable fd00:10::/64\n")
         .await;
+        let rule = ["-6", "rule", "add", "pref", "5270", "lookup", "51820"];
+        Run::new(Command::new("ip").args(rule), Duration::from_mins(1)).output().await.unwrap();
         let netlink = Netlink::open().unwrap();
         let table = async || diversion(&netlink, "fd00:10::2".parse().unwrap()).await.map(|(table, _)| table);
         assert_eq!(table().await, Some(51820));

@@ -440,7 +440,7 @@ fn signing_request(signer: &str, name: &str, organization: &str) -> Value {
     let mut params = rcgen::CertificateParams::new(Vec::new()).expect("valid");
     params.distinguished_name.push(rcgen::DnType::CommonName, name);
     params.distinguished_name.push(rcgen::DnType::OrganizationName, organization);
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let pem = params.serialize_request(&key).expect("signed").pem().expect("encoded");
     let encoded = base64::engine::general_purpose::STANDARD.encode(pem);
     json!({"metadata": {"name": "r"}, "spec": {"signerName": signer, "request": encoded}})

@@ -282,7 +282,7 @@ mod tests {
         name.push(rcgen::DnType::OrganizationName, "devs");
         name.push(rcgen::DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57683, 2]), "uid-7");
         params.distinguished_name = name;
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = params.self_signed(&key).expect("signed");
         let user = user_of_certificate(certificate.der()).expect("a user");
         assert_eq!((user.name.as_str(), user.uid.as_str()), ("jane", "uid-7"));

@@ -221,7 +221,7 @@ mod tests {
             let mut params = rcgen::CertificateParams::new(Vec::new()).expect("valid");
             params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
             params.distinguished_name.push(rcgen::DnType::CommonName, name);
-            let key = rcgen::KeyPair::generate().expect("a key");
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
             let root = params.self_signed(&key).expect("signed").der().clone();
             Self { root, issuer: rcgen::Issuer::new(params, key) }
         }
@@ -237,7 +237,7 @@ mod tests {
             let mut params = rcgen::CertificateParams::new(Vec::new()).expect("valid");
             params.distinguished_name.push(rcgen::DnType::CommonName, name);
             params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
-            let key = rcgen::KeyPair::generate().expect("a key");
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
             vec![params.signed_by(&key, &self.issuer).expect("signed").der().clone()]
         }
     }

@@ -33,7 +33,7 @@ pub(crate) struct Server {
 }
 
 pub(crate) async fn server(names: &[&str], is_ca: bool) -> Server {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut params =
         CertificateParams::new(names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>()).expect("good names");
     if is_ca {

@@ -22,7 +22,10 @@ async fn what_is_answered_and_not_stored_passes_the_plugins_too() {
         .with_admission(Arc::clone(&recorder) as _);
     let pipeline = Arc::new(pipeline);
     pipeline.bootstrap(&RequestContext::internal("test", None), None).await.expect("bootstrap");
-    let key = SigningKey::from_pem(&rcgen::KeyPair::generate().expect("a key").serialize_pem()).expect("a key");
+    let key = SigningKey::from_pem(
+        &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem(),
+    )
+    .expect("a key");
     let tokens = Arc::new(ServiceAccountTokens::new(ServiceAccountOptions::default(), Some(key), Vec::new()));
     let api = Api::builder(Arc::clone(&pipeline)).service_accounts(tokens).build();
     let cluster = Cluster { store, pipeline, api };

@@ -398,7 +398,7 @@ pub(crate) mod tests {
         let body = base64::engine::general_purpose::STANDARD.encode(der.as_ref());
         let lines: Vec<&str> = body.as_bytes().chunks(64).map(|c| std::str::from_utf8(c).expect("ASCII")).collect();
         let rsa = format!("-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n", lines.join("\n"));
-        vec![rcgen::KeyPair::generate().expect("a key").serialize_pem(), rsa]
+        vec![rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem(), rsa]
     }
 
     /// Fixed keys and tokens in the format of released versions, made with Python's `cryptography`.
@@ -484,7 +484,7 @@ pub(crate) mod tests {
             let key = SigningKey::from_pem(&pem).expect("a key");
             assert_eq!(PublicKey::from_pem(&pem).expect("keys"), [key.public]);
         }
-        let pair = rcgen::KeyPair::generate().expect("a key");
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = rcgen::CertificateParams::new(vec![]).expect("valid").self_signed(&pair).expect("signed");
         let expected = SigningKey::from_pem(&pair.serialize_pem()).expect("a key").public;
         assert_eq!(PublicKey::from_pem(&certificate.pem()).expect("keys"), std::slice::from_ref(&expected));

@@ -123,10 +123,13 @@ pub(super) struct Inflater {
 
 impl Inflater {
     pub(super) fn new() -> Self {
-        let mut window = dictionary();
-        let at = window.len();
-        window.resize(WINDOW, 0);
-        Self { state: Box::default(), window, at, begun: false }
+        // The inflater refers only to what it has put out, so it is given the dictionary as a stored block.
+        let dictionary = dictionary();
+        let length = dictionary.len() as u16;
+        let block = [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), &dictionary].concat();
+        let (mut state, mut window) = (Box::<DecompressorOxide>::default(), vec![0; WINDOW]);
+        let (_, _, at) = decompress(&mut state, &block, &mut window, 0, TINFL_FLAG_HAS_MORE_INPUT);
+        Self { state, window, at, begun: false }
     }
 
     /// The headers of one block.
