@@ -86,11 +86,11 @@ impl Echo {
 #[tokio::test]
 async fn tls_server_name_is_sent_and_verified() {
     let echo = Echo::start().await;
-    let user = json!({"client-certificate": "server.crt", "client-key": "server.key", "as": "viewer"});
+    let user = json!({"client-certificate": "server.crt", "client-key": "server.key", "as": "josé"});
     let seen = echo.get(vec![echo.kubeconfig(NAME, user)]).await.unwrap();
     assert_eq!(seen["sni"], NAME);
     assert_eq!(seen["mtls"], true);
-    assert_eq!(seen["impersonate-user"], "viewer");
+    assert_eq!(seen["impersonate-user"], "josé");
     let error = echo.get(vec![echo.kubeconfig("other.test", json!({}))]).await.unwrap_err();
     assert!(error.is_connect() && chain(&error).contains("not valid for name"), "{}", chain(&error));
     // Without a name the address is verified, and a master's certificate has that of loopback.

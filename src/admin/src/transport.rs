@@ -14,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
 use http::header::{ACCEPT, CONTENT_TYPE, UPGRADE};
-use http::{Method, Request, Uri};
+use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use http_body_util::BodyExt;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_timeout::TimeoutConnector;
@@ -142,6 +142,13 @@ fn settings(selected: &Selected) -> Result<kube::Config, BoxError> {
         && exec.provide_cluster_info
     {
         exec.cluster = Some(ExecAuthCluster::try_from(&selected.cluster)?);
+    }
+    // `kube` would refuse a name that is not ASCII.
+    let user = config.auth_info.impersonate.take().map(|name| ("impersonate-user", name));
+    let groups =
+        config.auth_info.impersonate_groups.take().into_iter().flatten().map(|name| ("impersonate-group", name));
+    for (header, name) in user.into_iter().chain(groups) {
+        config.headers.push((HeaderName::from_static(header), HeaderValue::from_bytes(name.as_bytes())?));
     }
     Ok(config)
 }

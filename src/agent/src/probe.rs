@@ -173,7 +173,7 @@ impl<'a> Request<'a> {
         let mut headers = HeaderMap::new();
         for header in get.http_headers.iter().flatten() {
             let name = HeaderName::try_from(&header.name);
-            let (Ok(name), Ok(value)) = (name, HeaderValue::try_from(&header.value)) else {
+            let (Ok(name), Ok(value)) = (name, HeaderValue::from_bytes(header.value.as_bytes())) else {
                 return Err(format!("invalid header {:?}", header.name));
             };
             if name != HOST || !value.is_empty() {
@@ -316,6 +316,14 @@ mod tests {
 
     fn answer(status: &str, headers: &str) -> String {
         format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n{headers}\r\n")
+    }
+
+    #[test]
+    fn a_header_need_not_be_ascii() {
+        let get = serde_json::json!({"port": 80, "httpHeaders": [{"name": "city", "value": "Zürich"}]});
+        let get = serde_json::from_value(get).unwrap();
+        let request = Request::new(&get, &Container::default(), "127.0.0.1").unwrap();
+        assert_eq!(request.headers["city"].as_bytes(), "Zürich".as_bytes());
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! CIDR blocks (`10.0.0.0/16`, `2001:db8::/48`) as the API accepts them.
 //!
 //! [`IpNet`] is the workspace's CIDR type. [`Network`] adds the API's parsing rules to it: `IpNet`'s own parser
-//! accepts octets with leading zeros, which some programs read as octal, and keeps host bits.
+//! keeps host bits.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,6 +12,15 @@ use ipnet::IpNet;
 /// Whether two ranges share an address.
 pub fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
+}
+
+/// Parses a range of a stored object or of the settings. Its octets may have leading zeros, and are decimal.
+pub fn parse_stored(text: &str) -> Result<IpNet, ipnet::AddrParseError> {
+    text.parse().or_else(|error| {
+        let (address, prefix) = text.split_once('/').unwrap_or_default();
+        let plain = format!("{}/{prefix}", crate::names::without_zeros(address));
+        plain.parse::<Network>().map(|network| network.0).map_err(|_| error)
+    })
 }
 
 /// An [`IpNet`] without host bits.
@@ -123,6 +132,17 @@ mod tests {
         }
         for text in ["10.0.0.0", "10.0.0.0/33", "x/8", "::/129", "10.0.0.0/-1", "10.0.0.0/+8", "10.0.0.0/", ""] {
             assert!(text.parse::<Network>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_stored_range_may_have_leading_zeros() {
+        for text in ["10.20.0.0/16", "010.020.000.00/16"] {
+            assert_eq!(parse_stored(text).unwrap().to_string(), "10.20.0.0/16");
+        }
+        assert_eq!(parse_stored("10.0.0.0/08").unwrap().prefix_len(), 8);
+        for text in ["010.0.0.0", "010.0.0/8", "0256.0.0.0/8", ""] {
+            assert!(parse_stored(text).is_err(), "{text}");
         }
     }
 

@@ -242,9 +242,9 @@ impl Block {
     }
 }
 
-/// Parses a range of the API, which tolerates padding and host bits in some fields.
+/// Parses a range of the API, which tolerates padding, leading zeros and host bits in some fields.
 pub fn cidr(text: &str) -> Option<IpNet> {
-    text.trim().parse::<IpNet>().ok().map(|range| range.trunc())
+    barque_model::networks::parse_stored(text.trim()).ok().map(|range| range.trunc())
 }
 
 /// A digest that is the same in every version, for names and record versions.

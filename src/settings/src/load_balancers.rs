@@ -108,7 +108,7 @@ impl FromStr for AddressRange {
     type Err = InvalidAddressRange;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let ends: Option<(IpAddr, IpAddr)> = if let Ok(network) = text.trim().parse::<IpNet>() {
+        let ends: Option<(IpAddr, IpAddr)> = if let Ok(network) = barque_model::networks::parse_stored(text.trim()) {
             // An IPv6 subnet's first address is the anycast address of its routers.
             let skipped = usize::from(network.addr().is_ipv6() && network.prefix_len() < 127);
             network.hosts().nth(skipped).zip(network.hosts().next_back())

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use barque_model::networks::overlap;
+use barque_model::networks::{overlap, parse_stored};
 use barque_model::pod_network::{Backend, Settings};
 use ipnet::IpNet;
 
@@ -27,7 +27,7 @@ pub(crate) fn invalid(option: &'static str, problem: impl Into<String>) -> Confi
 }
 
 fn parse<'a>(option: &'static str, ranges: impl Iterator<Item = &'a str>) -> Result<Vec<IpNet>, ConfigError> {
-    let one = |text: &str| text.trim().parse::<IpNet>().map_err(|error| invalid(option, format!("{text:?}: {error}")));
+    let one = |text: &str| parse_stored(text.trim()).map_err(|error| invalid(option, format!("{text:?}: {error}")));
     ranges.map(|text| one(text).map(|range| range.trunc())).collect()
 }
 
@@ -97,7 +97,7 @@ impl PodNetworksConfig {
     /// The ranges that agents route to Pods; none without a backend.
     pub fn routed_ranges<T: std::str::FromStr>(&self) -> Vec<T> {
         let routed = if self.has_backend() { self.cluster_cidrs.as_slice() } else { &[] };
-        routed.iter().filter_map(|range| range.parse().ok()).collect()
+        routed.iter().filter_map(|range| parse_stored(range).ok()?.to_string().parse().ok()).collect()
     }
 
     /// Checks a machine's address, with or without a port. Host names pass.

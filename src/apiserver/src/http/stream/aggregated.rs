@@ -48,7 +48,7 @@ impl Api {
             headers.insert("x-forwarded-host", host.clone());
         }
         headers.insert("x-forwarded-proto", HeaderValue::from_static("https"));
-        if let Ok(uri) = HeaderValue::from_str(parts.uri.path()) {
+        if let Ok(uri) = HeaderValue::from_bytes(parts.uri.path().as_bytes()) {
             headers.insert("x-forwarded-uri", uri);
         }
         let (group, verb) = (subject.group.as_str(), if asked.verb == "watch" { "WATCH" } else { "CONNECT" });

@@ -142,7 +142,7 @@ fn to_folder(uri: &Uri) -> Response<Body> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    if let Ok(location) = HeaderValue::from_str(&format!("{}/{query}", uri.path())) {
+    if let Ok(location) = HeaderValue::from_bytes(format!("{}/{query}", uri.path()).as_bytes()) {
         response.headers_mut().insert(LOCATION, location);
     }
     response
@@ -151,7 +151,7 @@ fn to_folder(uri: &Uri) -> Response<Body> {
 /// What tells the other server under which URL it is seen.
 fn forwarded(prefix: &str, beyond: &str, host: Option<&HeaderValue>) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    if let Ok(uri) = HeaderValue::from_str(&format!("{prefix}{beyond}")) {
+    if let Ok(uri) = HeaderValue::from_bytes(format!("{prefix}{beyond}").as_bytes()) {
         headers.insert("x-forwarded-uri", uri);
     }
     if let Some(host) = host {
@@ -169,12 +169,17 @@ fn server_seen(host: Option<&HeaderValue>) -> String {
 /// A redirection within the other server, as the client has to follow it.
 fn redirected(location: &str, place: &Place) -> Option<HeaderValue> {
     let path = place.behind(location)?;
-    HeaderValue::from_str(&format!("{}{path}", place.seen)).ok()
+    HeaderValue::from_bytes(format!("{}{path}", place.seen).as_bytes()).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_need_not_be_ascii() {
+        assert_eq!(forwarded("/p", "/é", None)["x-forwarded-uri"].as_bytes(), "/p/é".as_bytes());
+    }
 
     #[test]
     fn the_raw_rest_of_the_path_is_the_other_servers() {
