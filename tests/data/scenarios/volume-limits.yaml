@@ -17,6 +17,7 @@ steps:
 - wait: 2m
 - read: {object: pods/other, field: /status/conditions/*/message}
 - delete: {object: pods/first}
-- wait: 1m
+# Not a whole minute, when the scheduler retries by itself and then backs off.
+- wait: 30s
 - delete: {object: pods/sharing}
 - wait: 15s
