@@ -17,8 +17,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_model::json::{mask_reserved, unmask_reserved};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -39,7 +41,7 @@ pub(crate) fn network_directory(data_dir: &Path) -> PathBuf {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Envelope<'a> {
+struct Envelope {
     format: u32,
     cluster_id: String,
     highest_term: u64,
@@ -47,8 +49,7 @@ struct Envelope<'a> {
     #[serde(default)]
     fenced: bool,
     /// In plain text; only older agents write any.
-    #[serde(borrow)]
-    objects: Vec<Entry<'a>>,
+    objects: Vec<Entry>,
     /// The same list, encrypted.
     encrypted_objects: Option<String>,
     /// Set if the objects are in the journal instead.
@@ -57,39 +58,49 @@ struct Envelope<'a> {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Entry<'a> {
+struct Entry {
     resource: String,
     namespace: String,
     name: String,
     uid: String,
     revision: u64,
-    #[serde(borrow)]
-    json: &'a RawValue,
+    /// With reserved keys masked.
+    json: Box<RawValue>,
 }
 
-impl<'a> Entry<'a> {
+impl Entry {
     /// `None` for what is no JSON: that was reported on arrival and is of no use later.
-    fn of(key: &Key, held: &'a Held) -> Option<Self> {
-        let json = serde_json::from_slice::<&RawValue>(&held.json).ok()?;
+    fn of(key: &Key, held: &Held) -> Option<Self> {
+        let json = from_json(&held.json).ok()?;
         let Key { resource, namespace, name } = key.clone();
         Some(Self { resource, namespace, name, uid: held.uid.clone(), revision: held.revision, json })
     }
 
-    fn all(assignments: &'a Assignments) -> Vec<Self> {
+    fn all(assignments: &Assignments) -> Vec<Self> {
         assignments.objects.iter().filter_map(|(key, held)| Self::of(key, held)).collect()
     }
 
     fn into_object(self) -> (Key, Held) {
         let key = Key { resource: self.resource, namespace: self.namespace, name: self.name };
-        let json = Bytes::copy_from_slice(self.json.get().as_bytes());
+        let json = Bytes::copy_from_slice(&unmask_reserved(self.json.get().as_bytes()));
         (key, Held { uid: self.uid, revision: self.revision, json })
     }
+}
+
+/// Parses what holds [`Entry`]s, or the JSON of one.
+fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Error> {
+    serde_json::from_slice(&mask_reserved(json))
+}
+
+/// Serializes what holds [`Entry`]s, with their objects as the masters sent them.
+fn to_json(value: &impl Serialize) -> Vec<u8> {
+    unmask_reserved(&serde_json::to_vec(value).expect("maps with string keys encode")).into_owned()
 }
 
 /// The cluster's id in a node's state file. Needs no key, and writes nothing.
 pub fn stored_cluster_id(data_dir: &Path, node: &str) -> Option<String> {
     let text = fs::read(data_dir.join("agent").join(format!("{node}.json"))).ok()?;
-    Some(serde_json::from_slice::<Envelope<'_>>(&text).ok()?.cluster_id).filter(|id| !id.is_empty())
+    Some(from_json::<Envelope>(&text).ok()?.cluster_id).filter(|id| !id.is_empty())
 }
 
 /// Where one node's assignments are kept.
@@ -299,7 +310,7 @@ enum Objects {
     InJournal,
 }
 
-impl Envelope<'_> {
+impl Envelope {
     /// With version 0, or an earlier release would take the lack of objects for an assignment.
     fn without_objects(assignments: &Assignments) -> Self {
         Self {
@@ -316,7 +327,7 @@ impl Envelope<'_> {
 }
 
 fn encode(assignments: &Assignments, key: &StateKey) -> Vec<u8> {
-    let objects = serde_json::to_vec(&Entry::all(assignments)).expect("maps with string keys encode");
+    let objects = to_json(&Entry::all(assignments));
     let (version, encrypted_objects) = (assignments.version, Some(key.encrypt(objects)));
     let envelope = Envelope { version, encrypted_objects, ..Envelope::without_objects(assignments) };
     serde_json::to_vec(&envelope).expect("maps with string keys encode")
@@ -328,7 +339,7 @@ fn encode_without_objects(assignments: &Assignments) -> Vec<u8> {
 }
 
 fn decode(text: &[u8], key: &StateKey) -> Result<(Assignments, Objects), String> {
-    let envelope: Envelope<'_> = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+    let envelope: Envelope = from_json(text).map_err(|error| error.to_string())?;
     if envelope.format != FORMAT {
         return Err(format!("unknown format {}", envelope.format));
     }
@@ -339,7 +350,7 @@ fn decode(text: &[u8], key: &StateKey) -> Result<(Assignments, Objects), String>
     let (entries, objects) = match &decrypted {
         None if envelope.journal_format.is_some() => (Vec::new(), Objects::InJournal),
         None => (envelope.objects, Objects::Plain),
-        Some(Some(text)) => (serde_json::from_slice(text).map_err(|error| error.to_string())?, Objects::Encrypted),
+        Some(Some(text)) => (from_json(text).map_err(|error| error.to_string())?, Objects::Encrypted),
         Some(None) => (Vec::new(), Objects::Undecryptable),
     };
     let assignments = Assignments {

@@ -6,12 +6,14 @@
 //! And the way to a part of such a text, for those who need not read the rest.
 
 mod parse;
+mod reserved;
 
 use serde_json::Value;
 
 use crate::json_span::length;
 
 pub use parse::{RESERVED_PREFIX, depth, from_untrusted, map_has_reserved_key, read, read_converted, read_within};
+pub use reserved::{mask_reserved, unmask_reserved};
 
 /// First byte of U+2028 and U+2029, which Go escapes, and of many other characters.
 const PUNCTUATION: u8 = 0xe2;

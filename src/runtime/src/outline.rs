@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
-use barque_api::json::{RESERVED_PREFIX, member, without_managed_fields};
+use barque_api::json::{mask_reserved, member, without_managed_fields};
 use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use barque_api::{fencing, uniqueness};
@@ -164,13 +164,13 @@ impl Outline {
     fn read(record: &Record) -> Result<Self, Error> {
         // To cut them out takes less than to have the decoder skip them.
         let shorter = without_managed_fields(record.bytes());
-        let text = std::str::from_utf8(shorter.as_deref().unwrap_or(&record.bytes()[..])).map_err(Error::custom)?;
-        // `RawValue` refuses a reserved key, which the first release stored. No outline has such a key's name.
-        Self::parse(record, text)
-            .or_else(|_| Self::parse(record, &text.replace(&format!("{{\"{RESERVED_PREFIX}"), "{\"")))
+        let json = shorter.as_deref().unwrap_or(&record.bytes()[..]);
+        // No outline has the name of a reserved key, so none needs unmasking.
+        Self::parse(record, json).or_else(|_| Self::parse(record, &mask_reserved(json)))
     }
 
-    fn parse(record: &Record, text: &str) -> Result<Self, Error> {
+    fn parse(record: &Record, json: &[u8]) -> Result<Self, Error> {
+        let text = std::str::from_utf8(json).map_err(Error::custom)?;
         let Stored { metadata, spec, status } = serde_json::from_str(text)?;
         let (mut spec, status) = (spec.unwrap_or_default(), status.unwrap_or_default());
         let node_name: String = take(&mut spec, "nodeName")?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Entry, status};
+use super::{Entry, from_json, status, to_json};
 use crate::assignments::{Assignments, Held, Key, PODS};
 use crate::state_key::StateKey;
 
@@ -21,7 +21,7 @@ type Place = (String, String, String);
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Record<'a> {
+struct Record {
     /// Random. After a power cut, a file may show blocks of an earlier journal.
     journal: u64,
     sequence: u64,
@@ -31,8 +31,7 @@ struct Record<'a> {
     highest_term: u64,
     version: u64,
     fenced: bool,
-    #[serde(borrow)]
-    upserts: Vec<Entry<'a>>,
+    upserts: Vec<Entry>,
     /// Pods, each with its revision and status.
     statuses: Vec<(Place, u64, Value)>,
     removals: Vec<Place>,
@@ -86,7 +85,7 @@ impl Journal {
         (self.line(record, state, needs_sync, key), needs_sync)
     }
 
-    fn line(&mut self, changes: Record<'_>, state: &Assignments, is_synced: bool, key: &StateKey) -> String {
+    fn line(&mut self, changes: Record, state: &Assignments, is_synced: bool, key: &StateKey) -> String {
         let record = Record {
             journal: self.id,
             sequence: self.records,
@@ -97,7 +96,7 @@ impl Journal {
             fenced: state.fenced,
             ..changes
         };
-        let json = serde_json::to_vec(&record).expect("maps with string keys encode");
+        let json = to_json(&record);
         self.bytes += json.len();
         self.records += 1;
         if is_synced {
@@ -112,7 +111,7 @@ impl Journal {
 pub(super) fn replay(text: &[u8], key: &StateKey) -> Result<Option<Assignments>, serde_json::Error> {
     let (mut state, mut id, mut next) = (Assignments::default(), None, 0);
     for json in String::from_utf8_lossy(text).lines().filter_map(|line| key.decrypt(line)) {
-        let record: Record<'_> = serde_json::from_slice(&json)?;
+        let record: Record = from_json(&json)?;
         if *id.get_or_insert(record.journal) != record.journal {
             continue;
         }
@@ -127,7 +126,7 @@ pub(super) fn replay(text: &[u8], key: &StateKey) -> Result<Option<Assignments>,
     Ok((next > 0).then_some(state))
 }
 
-impl Record<'_> {
+impl Record {
     fn apply(self, state: &mut Assignments) {
         let key = |(resource, namespace, name): Place| Key { resource, namespace, name };
         state.cluster_id = self.cluster_id;

@@ -5,6 +5,7 @@
 //! After a power cut no container runs, and the history is in the Pod's checkpoint.
 //! Only what others may have written must be synced: a terminal phase, and readiness gates.
 
+use barque_model::json;
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -31,7 +32,7 @@ pub(super) fn change(old: &Held, new: &Held) -> Option<Change> {
 
 /// The Pod after a [`change`]. Its `managedFields`, which the agent never reads, stay as they were.
 pub(super) fn apply(old: &Held, revision: u64, status: Value) -> Option<Held> {
-    let mut pod: Value = serde_json::from_slice(&old.json).ok()?;
+    let mut pod = json::read(&old.json).ok()?;
     *pod.get_mut("status")? = status;
     if let Some(version) = pod.pointer_mut("/metadata/resourceVersion") {
         *version = Value::String(revision.to_string());
@@ -40,8 +41,8 @@ pub(super) fn apply(old: &Held, revision: u64, status: Value) -> Option<Held> {
 }
 
 /// A Pod without what a status update changes, and its status.
-fn split(json: &[u8]) -> Option<(Value, Value)> {
-    let mut pod: Value = serde_json::from_slice(json).ok()?;
+fn split(text: &[u8]) -> Option<(Value, Value)> {
+    let mut pod = json::read(text).ok()?;
     let status = pod.as_object_mut()?.remove("status")?;
     let metadata = pod.get_mut("metadata")?.as_object_mut()?;
     metadata.remove("managedFields");

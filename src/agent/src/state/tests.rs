@@ -299,6 +299,29 @@ fn what_is_kept_comes_back_and_damage_is_set_aside() {
 }
 
 #[test]
+fn an_object_with_a_reserved_key_is_kept_in_every_format() {
+    let (dir, at) = (tempfile::tempdir().unwrap(), place("pods", "a"));
+    let (file, mut state) = running(dir.path());
+    // The first change is journaled whole, and the second as a status.
+    for phase in ["Pending", "Running"] {
+        put(&mut state, &at, json!({"options": {"$serde_json::private::RawValue": "1"}}), json!({"phase": phase}));
+        file.stage(&state, Some(vec![at.clone()]));
+        file.flush(Flush::Changes).unwrap();
+        assert_eq!(load(dir.path()), state);
+    }
+    file.flush(Flush::Whole).unwrap();
+    assert_eq!(load(dir.path()), state);
+
+    let mut envelope: Value = serde_json::from_slice(&fs::read(&file.path).unwrap()).unwrap();
+    let objects = file.key.decrypt(envelope["encryptedObjects"].take().as_str().unwrap()).unwrap();
+    let objects = String::from_utf8(objects).unwrap();
+    assert!(objects.contains(str::from_utf8(&state.objects[&at].json).unwrap()), "{objects}");
+    // As the first release wrote it.
+    fs::write(&file.path, envelope.to_string().replace("[]", &objects)).unwrap();
+    assert_eq!((stored_cluster_id(dir.path(), "n"), load(dir.path())), (Some("c".to_owned()), state));
+}
+
+#[test]
 fn an_unknown_format_is_an_error_and_is_left_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     let (file, path) = (StateFile::new(dir.path(), "n").expect("made"), dir.path().join("agent/n.json"));
