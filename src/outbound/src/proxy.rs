@@ -4,7 +4,6 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 use reqwest::Url;
 
 /// The proxy settings. Not `Debug`, since the URLs may hold passwords.
@@ -94,7 +93,7 @@ fn excludes(entry: &str, host: &str, port: u16) -> bool {
         return true;
     }
     let ip = address(host);
-    if let Ok(network) = entry.parse::<IpNet>() {
+    if let Ok(network) = barque_model::networks::parse_stored(entry) {
         return ip.is_some_and(|ip| network.contains(&ip));
     }
     let (name, only_port) = match entry.rsplit_once(':') {
@@ -185,6 +184,8 @@ mod tests {
             ("idp.test:443", "idp.test:8443", false),
             ("192.0.2.0/24", "192.0.2.1", true),
             ("192.0.2.0/24", "198.51.100.1", false),
+            // Unlike Go, earlier releases took these.
+            ("192.000.002.0/24", "192.0.2.1", true),
             ("2.1", "192.0.2.1", false),
             ("2001:db8::/32", "[2001:db8::1]", true),
             ("2001:db8::1", "[2001:db8::1]", true),
