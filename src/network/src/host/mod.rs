@@ -95,10 +95,10 @@ pub async fn examine(
     Ok(problems)
 }
 
-async fn diverted(netlink: &Netlink, host: &Host, to: IpNet) -> Option<Problem> {
-    let (table, index) = routing_rules::diversion(netlink, to.addr()).await?;
-    let interface = host.interfaces.iter().find(|it| it.index == index)?.name.clone();
-    Some(Problem::Diverted { to, table, interface })
+async fn diverted(netlink: &Netlink, host: &Host, to: IpNet) -> Result<Option<Problem>, NetworkError> {
+    let Some((table, index)) = routing_rules::diversion(netlink, to.addr()).await? else { return Ok(None) };
+    let interface = host.interfaces.iter().find(|it| it.index == index);
+    Ok(interface.map(|interface| Problem::Diverted { to, table, interface: interface.name.clone() }))
 }
 
 /// The routing rule, if any, that takes the traffic for a peer away from the interface with the node's `own` address.
@@ -107,7 +107,7 @@ pub async fn diverted_peer(own: IpAddr, peer: IpAddr) -> Option<Problem> {
     let mut host = netlink.host().await.ok()?;
     let uplink = host.interface_with(own)?.index;
     host.interfaces.retain(|it| it.index != uplink);
-    diverted(&netlink, &host, peer.into()).await
+    diverted(&netlink, &host, peer.into()).await.ok()?
 }
 
 /// The state of the machine, apart from its firewalls.
@@ -143,7 +143,7 @@ impl Observed {
         let mut diversions = Vec::new();
         if topology.is_enabled() {
             for range in &topology.settings.cluster_cidrs {
-                diversions.extend(diverted(netlink, &host, *range).await);
+                diversions.extend(diverted(netlink, &host, *range).await?);
             }
         }
         Ok(Self { host, addresses, dead_uplink, forwards, unrouted, diversions })

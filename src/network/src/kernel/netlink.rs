@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Once;
 use std::time::Duration;
 
+use barque_model::backoff::Backoff;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use ipnet::IpNet;
 use nix::errno::Errno;
@@ -26,6 +27,7 @@ use crate::topology::{Host, Interface, POD_PREFIX, TUNNEL_PREFIX};
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(98);
 /// How often a table that keeps changing is read before that counts as a failure.
 const DUMP_ATTEMPTS: u32 = 40;
+const DUMP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(25));
 
 /// A route of the main table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,7 +130,7 @@ where
             Err(error) if is_transient(&error) && attempt < DUMP_ATTEMPTS => {}
             result => return result.map_err(failed(format!("list {what}"))),
         }
-        tokio::time::sleep(Duration::from_millis(attempt.into())).await;
+        tokio::time::sleep(DUMP_BACKOFF.delay(attempt - 1)).await;
         attempt += 1;
     }
 }

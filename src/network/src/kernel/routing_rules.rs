@@ -62,17 +62,21 @@ pub async fn reconcile(netlink: &Netlink, mut wanted: BTreeSet<IpNet>) -> Result
 }
 
 /// The table and the interface's index by which the kernel would reach an address, if that table is none of its own.
-pub async fn diversion(netlink: &Netlink, to: IpAddr) -> Option<(u32, u32)> {
+pub async fn diversion(netlink: &Netlink, to: IpAddr) -> Result<Option<(u32, u32)>, NetworkError> {
     let mut query = RouteMessage::default();
     query.header.address_family = family(to);
-    // IPv6 always reports the table, and refuses the flag.
+    // IPv6 always reports the table, and rtnetlink refuses the flag for it.
     query.header.flags.set(RouteFlags::LookupTable, to.is_ipv4());
     query.header.destination_prefix_length = IpNet::from(to).prefix_len();
     query.attributes.push(RouteAttribute::Destination(to.into()));
-    // An address that no Pod has is unreachable, which is an error here.
-    let found: Vec<RouteMessage> = netlink.handle.route().lookup(query).ok()?.execute().try_collect().await.ok()?;
+    let lookup = async { netlink.handle.route().lookup(query)?.execute().try_collect().await };
+    let found: Vec<RouteMessage> = match lookup.await {
+        // The kernel reports the lack of a route as an error, and an address that no Pod has is unreachable.
+        Err(rtnetlink::Error::NetlinkError(_)) => return Ok(None),
+        found => found.map_err(failed(format!("look up the route to {to}")))?,
+    };
     let (mut table, mut interface) = (None, None);
-    for attribute in &found.first()?.attributes {
+    for attribute in found.iter().take(1).flat_map(|route| &route.attributes) {
         match attribute {
             RouteAttribute::Table(id) => table = Some(*id),
             RouteAttribute::Oif(index) => interface = Some(*index),
@@ -81,7 +85,7 @@ pub async fn diversion(netlink: &Netlink, to: IpAddr) -> Option<(u32, u32)> {
     }
     // The table of local addresses follows the main one.
     let main = u32::from(RouteHeader::RT_TABLE_MAIN);
-    table.filter(|id| ![main, main + 1].contains(id)).zip(interface)
+    Ok(table.filter(|id| ![main, main + 1].contains(id)).zip(interface))
 }
 
 #[cfg(test)]
@@ -110,7 +114,7 @@ mod tests {
             rule add pref 5270 lookup 51820\nroute add unreachable 10.244.0.0/16\n")
         .await;
         let (netlink, before) = (Netlink::open().unwrap(), ip("rule\n").await);
-        let table = async || diversion(&netlink, [10, 244, 0, 2].into()).await.map(|(table, _)| table);
+        let table = async || diversion(&netlink, [10, 244, 0, 2].into()).await.unwrap().map(|(table, _)| table);
         assert_eq!(table().await, Some(51820));
         for _ in 0..2 {
             reconcile(&netlink, BTreeSet::from(["10.244.0.0/16".parse().unwrap()])).await.unwrap();
@@ -131,7 +135,7 @@ mod tests {
         let rule = ["-6", "rule", "add", "pref", "5270", "lookup", "51820"];
         Run::new(Command::new("ip").args(rule), Duration::from_mins(1)).output().await.unwrap();
         let netlink = Netlink::open().unwrap();
-        let table = async || diversion(&netlink, "fd00:10::2".parse().unwrap()).await.map(|(table, _)| table);
+        let table = async || diversion(&netlink, "fd00:10::2".parse().unwrap()).await.unwrap().map(|(table, _)| table);
         assert_eq!(table().await, Some(51820));
         reconcile(&netlink, BTreeSet::from(["fd00:10::/64".parse().unwrap()])).await.unwrap();
         assert_eq!(table().await, None);
