@@ -79,6 +79,36 @@ async fn the_job_of_a_changed_task_goes_with_its_revision() {
     assert_eq!(revisions.as_array().unwrap().iter().filter_map(|it| it["revision"].as_u64()).max(), Some(13));
 }
 
+/// Keeps out a port or route that stayed open, without a word, after the file had lost it.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_apply_names_the_ports_and_routes_that_stay_open() {
+    let cluster = Cluster::start(Options::simulated(1)).await;
+    cluster.await_nodes(1).await;
+    let left_open = async |mut web: serde_json::Value, flags: &[&str]| {
+        web["image"] = json!("shop:1");
+        let file = json!({"name": "shop", "services": {"web": web}}).to_string();
+        let mut command = Command::new(process::barque());
+        command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
+        command.args(["apply", "-f", "-", "--skip-image-check"]).args(flags);
+        let output = process::run(command, file.as_bytes(), DEADLINE).await.unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{stderr}");
+        stderr.lines().find_map(|line| Some(line.split_once("stay open until you pass --prune: ")?.1.to_owned()))
+    };
+    let labels = json!({
+        "traefik.http.routers.site.rule": "Host(`shop.test`)",
+        "traefik.http.services.site.loadbalancer.server.port": "80",
+    });
+    for _ in 0..2 {
+        assert_eq!(left_open(json!({"ports": ["8080:80", "81"], "labels": labels}), &[]).await, None);
+    }
+    let named = left_open(json!({}), &[]).await;
+    assert_eq!(named.as_deref(), Some("service/web-nodeport, service/web-published, ingress/web-site"));
+    for flags in [&["--prune"][..], &[]] {
+        assert_eq!(left_open(json!({}), flags).await, None);
+    }
+}
+
 /// Keeps out a service with a volume that was stopped for a migration, and stayed down when that failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_migration_leaves_the_old_version_and_is_retried() {

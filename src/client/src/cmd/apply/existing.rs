@@ -66,17 +66,35 @@ pub async fn read_live(remote: &Remote, conversion: &Conversion) -> Result<Live,
 pub async fn read_lasting(remote: &Remote, conversion: &Conversion) -> Result<Option<Vec<Value>>, RemoteError> {
     let (namespace, mut found) = (scope(conversion).0, Vec::new());
     for (kind, resource) in [("Deployment", "deployments"), ("DaemonSet", "daemonsets")] {
-        let workloads = match list(remote, &format!("/apis/apps/v1/namespaces/{namespace}/{resource}")).await {
-            Err(RemoteError::Refused { code: 403, .. }) if kind == "Deployment" => return Ok(None),
-            Err(RemoteError::Refused { code: 403, .. }) => continue,
-            workloads => workloads?,
-        };
-        for mut workload in workloads.into_iter().filter(|it| it["metadata"]["deletionTimestamp"].is_null()) {
-            workload["kind"] = json!(kind);
-            found.push(workload);
+        match list_kind(remote, kind, &format!("/apis/apps/v1/namespaces/{namespace}/{resource}")).await? {
+            None if kind == "Deployment" => return Ok(None),
+            workloads => found.extend(workloads.unwrap_or_default()),
         }
     }
     Ok(Some(found))
+}
+
+/// The project's Services and Ingresses, as far as the user may list them.
+pub async fn read_exposing(remote: &Remote, conversion: &Conversion) -> Result<Vec<Value>, RemoteError> {
+    let (namespace, of_project) = scope(conversion);
+    let services = format!("/api/v1/namespaces/{namespace}/services?{of_project}");
+    let ingresses = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses?{of_project}");
+    let (services, ingresses) =
+        tokio::try_join!(list_kind(remote, "Service", &services), list_kind(remote, "Ingress", &ingresses))?;
+    Ok(services.into_iter().chain(ingresses).flatten().collect())
+}
+
+/// The objects that are not being deleted, each with its `kind`. `None` if the user may not list them.
+async fn list_kind(remote: &Remote, kind: &str, path: &str) -> Result<Option<Vec<Value>>, RemoteError> {
+    let mut objects = match list(remote, path).await {
+        Err(RemoteError::Refused { code: 403, .. }) => return Ok(None),
+        objects => objects?,
+    };
+    objects.retain(|object| object["metadata"]["deletionTimestamp"].is_null());
+    for object in &mut objects {
+        object["kind"] = json!(kind);
+    }
+    Ok(Some(objects))
 }
 
 /// Names the services that were scaled to 0 and stay so. An apply must not start them: their data may be under repair.

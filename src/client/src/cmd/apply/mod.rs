@@ -10,6 +10,7 @@ pub mod diff;
 mod docker;
 mod error;
 mod existing;
+mod exposure;
 mod fingerprint;
 mod first;
 mod images;

@@ -31,7 +31,7 @@ use super::orphans::{Survey, is_service};
 use super::shipping::Shipper;
 use super::tags::{Lookup, tag};
 use super::targets::{DEFAULT_PLATFORM, Destination, Targets};
-use super::{containers, existing, images, writers};
+use super::{containers, existing, exposure, images, writers};
 use crate::cmd::current_project::ComposeFiles;
 use crate::cmd::files::{ProjectDirectory, label};
 use crate::cmd::image::local::has_docker;
@@ -372,7 +372,7 @@ impl Project {
         Ok(images)
     }
 
-    /// Records who may write to the services' data, and names the services that stay behind.
+    /// Records who may write to the services' data, and names the services, ports and routes that stay behind.
     /// `manifests` are the other objects of the apply.
     pub async fn guard_data(
         &self,
@@ -386,6 +386,7 @@ impl Project {
             cluster.note("Warning: you may not list Deployments, so every service counts as a new writer of its data");
             Vec::new()
         });
+        let exposing = if prunes { Vec::new() } else { existing::read_exposing(&cluster.remote, conversion).await? };
         let (project, objects) = (conversion.project.as_str(), &mut conversion.converted.objects);
         let own: Vec<Value> = live.iter().filter(|workload| is_service(workload, project)).cloned().collect();
         writers::record(objects, &own, &inactive);
@@ -395,14 +396,14 @@ impl Project {
                  whichever of the two restarts next waits until the other stops"
             ));
         }
-        let is_applied = |workload: &Value| {
+        let is_applied = |old: &Value| {
             let mut applied = objects.iter().chain(manifests);
-            applied
-                .any(|new| new["kind"] == workload["kind"] && new["metadata"]["name"] == workload["metadata"]["name"])
+            applied.any(|new| new["kind"] == old["kind"] && new["metadata"]["name"] == old["metadata"]["name"])
         };
         let others: Vec<&Value> = live.iter().filter(|workload| !is_applied(workload)).collect();
         let survey = Survey { project, objects, others: &others, inactive: &inactive, prunes };
-        for warning in survey.warnings()? {
+        let left_open = exposure::warning(exposing.iter().filter(|object| !is_applied(object)), &inactive);
+        for warning in survey.warnings()?.into_iter().chain(left_open) {
             cluster.note(format!("Warning: {warning}"));
         }
         Ok(())
