@@ -124,6 +124,7 @@ async fn replace_masters(fleet: &Fleet, backup: &Backup) -> Harness<()> {
 async fn replace_everything(fleet: &Fleet, backup: &Backup, deletes_nodes: bool) -> Harness<()> {
     for node in NODES {
         fleet.power_off(node);
+        fleet.state().machines.entry(node).or_default().is_node_deleted = deletes_nodes;
     }
     let flags = if deletes_nodes { "--delete-absent-nodes" } else { "" };
     let host = restore_on_new_machine(fleet, backup, flags).await?;

@@ -34,6 +34,8 @@ pub struct Machine {
     /// Its installation has ended, and no reset has begun.
     pub is_installed: bool,
     pub off_since: Option<Instant>,
+    /// Its Node was deleted on request while it was off, so the cluster does not miss it.
+    pub is_node_deleted: bool,
 }
 
 #[derive(Debug, Default)]
@@ -210,7 +212,9 @@ impl Fleet {
 
     /// Boots a host that is off with an empty disk.
     pub async fn erase_and_boot(&self, host: &'static str) -> Harness<()> {
-        self.state().machines.entry(host).or_default().off_since = None;
+        self.state().machines.entry(host).and_modify(|machine| {
+            (machine.off_since, machine.is_node_deleted) = (None, false);
+        });
         self.site.erase_and_boot(host).await;
         if NODES.contains(&host) {
             self.load_images(host)?;

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fleet::{Fleet, MASTERS, NODES};
+use super::fleet::{Fleet, MASTERS, NODES, State};
 use crate::failure::violation;
 use crate::observed::{self, Evidence, get};
 
@@ -162,18 +162,19 @@ enum Truth {
     TrustsTwoCas,
 }
 
+/// The node that must be reported as not ready. Only the last cut counts: it may have taken the leader, or the quorum.
+fn missing_node(state: &State, now: Instant) -> Option<&'static str> {
+    let cut = state.last_cut.filter(|cut| now.duration_since(*cut) > NODE_GRACE)?;
+    NODES.into_iter().find(|node| state.machines[node].off_since == Some(cut) && !state.machines[node].is_node_deleted)
+}
+
 fn truths(fleet: &Fleet, responder: &str) -> BTreeSet<Truth> {
     let (state, mut all) = (fleet.state(), BTreeSet::new());
-    let is_off_for = |host: &str, time: Duration| state.machines[host].off_since.is_some_and(|it| it.elapsed() > time);
     if state.last_cut.is_none_or(|cut| cut.elapsed() > MASTER_GRACE) {
         let running = state.machines.values().filter(|it| it.off_since.is_none()).filter_map(|it| it.name.clone());
         all.insert(Truth::Running(running.collect()));
     }
-    // Another cut may have taken the leader, or the quorum.
-    let nodes = NODES
-        .into_iter()
-        .filter(|node| is_off_for(node, NODE_GRACE) && state.machines[node].off_since == state.last_cut);
-    all.extend(nodes.map(Truth::NodeIsOff));
+    all.extend(missing_node(&state, Instant::now()).map(Truth::NodeIsOff));
     let bundle = std::fs::read_to_string(fleet.site.file(responder, "etc/barque/pki/ca.crt")).unwrap_or_default();
     all.extend((bundle.matches("BEGIN CERTIFICATE").count() > 1).then_some(Truth::TrustsTwoCas));
     all
@@ -215,6 +216,27 @@ async fn watch_status(fleet: Arc<Fleet>, seen: Arc<Mutex<Seen>>) {
                     format!("{host} does not say that {what}: {}", status["problems"]),
                 );
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fleet::Machine;
+    use super::*;
+
+    /// Keeps out a violation for a Node that `--delete-absent-nodes` had deleted, while its machine was still off.
+    #[test]
+    fn a_node_that_is_off_must_be_reported_unless_it_was_deleted() {
+        let cut = Instant::now();
+        for (elapsed, is_node_deleted, expected) in
+            [(NODE_GRACE, false, None), (2 * NODE_GRACE, false, Some(NODES[1])), (2 * NODE_GRACE, true, None)]
+        {
+            let mut state = State::default();
+            state.last_cut = Some(cut);
+            state.machines.insert(NODES[0], Machine::default());
+            state.machines.insert(NODES[1], Machine { off_since: Some(cut), is_node_deleted, ..Machine::default() });
+            assert_eq!(missing_node(&state, cut + elapsed), expected);
         }
     }
 }
