@@ -82,7 +82,8 @@ ifndef BARQUE_BIN
 	$(call compile,--bin barque)
 endif
 	$(prepare_nextest)
-	RUSTC_WRAPPER=$(TEST_WRAPPER) RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env BARQUE_TEST_TIMES=$(TIMES)/$@.tsv sh tests/tools/not-run.sh \
+	RUSTC_WRAPPER=$(TEST_WRAPPER) RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
+	  BARQUE_DOCKERD=$(HOSTS_DOCKERD) sh tests/tools/not-run.sh \
 	  python3 -B tests/tools/released_tests.py $(PREVIOUS) $(or $(BARQUE_BIN),$(BARQUE)) $(if $(QUICK),$(QUICK_RELEASED_TESTS)) $(ARGS) -- \
 	  $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) --manifest-path $(PREVIOUS)/source/Cargo.toml --test it
 
