@@ -48,7 +48,10 @@ ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/.*"\(.*\)"/\1/
 ROCKSDB_LEVEL = $(if $(DEBUG_BUILD),g,2)
 # ROCKSDB_STATIC stays unset, so only the final link needs the archive: clippy and libraries do without it.
 # "portable" keeps out the archives of earlier releases, which need SSE 4.2.
-export ROCKSDB_LIB_DIR ?= $(CARGO_TARGET_DIR)/$(TARGET:%=%/)rocksdb-$(ROCKSDB_VERSION)-portable-O$(ROCKSDB_LEVEL)
+# A build of your own stays. One of make's in the environment may be for another profile, so make chooses again.
+ifeq ($(filter-out %-portable-Og %-portable-O2,$(ROCKSDB_LIB_DIR)),)
+export ROCKSDB_LIB_DIR = $(CARGO_TARGET_DIR)/$(TARGET:%=%/)rocksdb-$(ROCKSDB_VERSION)-portable-O$(ROCKSDB_LEVEL)
+endif
 # AWS-LC compiles its CPU jitter source unoptimized, and each process would spend 30 ms in it. Debug builds take the kernel's entropy only.
 export AWS_LC_SYS_NO_JITTER_ENTROPY = $(if $(DEBUG_BUILD),1,0)
 # For jemalloc's configure script, which otherwise asks for the fullest debug information.

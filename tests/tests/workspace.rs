@@ -550,6 +550,17 @@ fn the_destination_of_an_install_does_not_reach_the_build() {
     assert!(leaked.is_empty(), "{leaked:?}");
 }
 
+/// Keeps out a release build with the unoptimized RocksDB, which a shell or an outer make has named.
+#[test]
+fn the_profile_chooses_among_makes_builds_of_rocksdb() {
+    for (inherited, chosen) in [("/cache/rocksdb-1-portable-Og", "-portable-O2"), ("/opt/rocksdb", "/opt/rocksdb")] {
+        let mut make = Command::new("make");
+        make.args(["--dry-run", "install"]).env("ROCKSDB_LIB_DIR", inherited).env_remove("MAKEFLAGS");
+        let steps = String::from_utf8(make.current_dir(workspace_root()).output().unwrap().stdout).unwrap();
+        assert!(steps.contains(&format!("{chosen}/librocksdb.a ]")), "{inherited}\n{steps}");
+    }
+}
+
 /// Whether a file of the workspace exists, and has the anchor unless that is empty.
 fn resolves(path: &Path, anchor: &str) -> bool {
     let path = workspace_root().join(path);
