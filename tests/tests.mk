@@ -6,10 +6,9 @@ TIMES ?= $(HOME)/.cache/barque/times
 # One more than there are cores, because cluster tests wait much of the time. The limit leaves room in the
 # 32 address ranges of test hosts, and in the machine's inotify instances.
 SPARE_THREADS := 1
-# A further one for the simulator.
+# A further one for the simulator. `test-all` exports the lower count, since its long tests leave no CPU time for more.
 test-rest: SPARE_THREADS := 2
-# Not exported, or the make that `test-all` starts for `test-rest` would take it for your choice.
-NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 8 ? cores + $(SPARE_THREADS) : 9)))
+export NEXTEST_TEST_THREADS ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 8 ? cores + $(SPARE_THREADS) : 9)))
 
 # Unless you have a wrapper of your own.
 TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(DEBUG_BUILD),$(CURDIR)/tests/tools/unoptimized-tests.sh))
@@ -30,7 +29,7 @@ endef
 define nextest
 $(prepare_nextest)
 RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
-  BARQUE_DOCKERD=$(HOSTS_DOCKERD) BARQUE_CASES=$(CASES) NEXTEST_TEST_THREADS=$(NEXTEST_TEST_THREADS) $(2) \
+  BARQUE_DOCKERD=$(HOSTS_DOCKERD) BARQUE_CASES=$(CASES) $(2) \
   sh tests/tools/not-run.sh cargo nextest run $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) $(1)
 @sort -k2,2nr $(TIMES)/$@.tsv | awk -v file=$(TIMES)/$@.tsv 'NR == 1 { print "\nwall s\tCPU s\ttest" } NR <= 10; { cpu += $$2 } \
   END { printf "%d tests took %.1f CPU-minutes; all are in %s\n", NR, cpu / 60, file }'
@@ -84,7 +83,7 @@ ifndef BARQUE_BIN
 endif
 	$(prepare_nextest)
 	RUSTC_WRAPPER=$(TEST_WRAPPER) RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
-	  BARQUE_DOCKERD=$(HOSTS_DOCKERD) NEXTEST_TEST_THREADS=$(NEXTEST_TEST_THREADS) sh tests/tools/not-run.sh \
+	  BARQUE_DOCKERD=$(HOSTS_DOCKERD) sh tests/tools/not-run.sh \
 	  python3 -B tests/tools/released_tests.py $(PREVIOUS) $(or $(BARQUE_BIN),$(BARQUE)) $(if $(QUICK),$(QUICK_RELEASED_TESTS)) $(ARGS) -- \
 	  $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) --manifest-path $(PREVIOUS)/source/Cargo.toml --test it
 

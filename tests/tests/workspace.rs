@@ -561,21 +561,6 @@ fn the_profile_chooses_among_makes_builds_of_rocksdb() {
     }
 }
 
-/// Keeps out a `make test-all` in which the simulator takes a thread from the clusters.
-#[test]
-fn the_parts_of_test_all_choose_their_own_threads() {
-    let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("nproc"), "#!/bin/sh\necho 2\n").unwrap();
-    std::fs::set_permissions(directory.path().join("nproc"), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let mut make = Command::new("make");
-    make.args(["--dry-run", "test-all"]).env_remove("NEXTEST_TEST_THREADS").env_remove("MAKEFLAGS").env_remove("ARGS");
-    make.env("PATH", format!("{}:{}", directory.path().display(), std::env::var("PATH").unwrap()));
-    let steps = String::from_utf8(make.current_dir(workspace_root()).output().unwrap().stdout).unwrap();
-
-    let threads: Vec<_> = steps.split(' ').filter_map(|word| word.strip_prefix("NEXTEST_TEST_THREADS=")).collect();
-    assert_eq!(threads, ["3", "4"], "{steps}");
-}
-
 /// Whether a file of the workspace exists, and has the anchor unless that is empty.
 fn resolves(path: &Path, anchor: &str) -> bool {
     let path = workspace_root().join(path);
