@@ -25,6 +25,7 @@ jobs:
     uses: ./.github/workflows/test.yml
     with:
       command: .ci/run
+      timeout-minutes: 150
 
   macos:
     uses: ./.github/workflows/macos.yml

@@ -14,6 +14,8 @@ jobs:
     uses: ./.github/workflows/test.yml
     with:
       command: make check
+      # The most that a hosted runner allows. Without a cache, two fast cores need almost half of it.
+      timeout-minutes: 360
 
   package:
     needs: check

@@ -7,6 +7,9 @@ on:
       command:
         type: string
         required: true
+      timeout-minutes:
+        type: number
+        required: true
 
 permissions:
   contents: read
@@ -15,7 +18,7 @@ jobs:
   # The runner's image has Docker, and a Chromium that is not Ubuntu's snap.
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: ${{ inputs.timeout-minutes }}
     steps:
       - uses: actions/checkout@v5
         with:
