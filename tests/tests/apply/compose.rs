@@ -4,8 +4,17 @@ use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
 use barque_tests::hosts::{Hosts, Plan};
 use barque_tests::wait::{DEADLINE, eventually_by_command};
 use barque_tests::{Cluster, Options, data, eventually, process};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::process::Command;
+
+/// Applies a Compose file from standard input. Returns whether that succeeded, and the standard error.
+async fn apply_compose(cluster: &Cluster, file: &Value, flags: &[&str]) -> (bool, String) {
+    let mut command = Command::new(process::barque());
+    command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
+    command.args(["apply", "-f", "-"]).args(flags);
+    let output = process::run(command, file.to_string().as_bytes(), DEADLINE).await.unwrap();
+    (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compose_application_runs() {
@@ -55,11 +64,9 @@ async fn the_job_of_a_changed_task_goes_with_its_revision() {
             "deploy": {"mode": "replicated-job"},
             "annotations": {"simulated.barque.io/run-seconds": "0"},
         });
-        let file = json!({"name": "shop", "services": {"migrate": task}}).to_string();
-        let mut command = Command::new(process::barque());
-        command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig()).args(["apply", "-f", "-"]);
-        let output = process::run(command, file.as_bytes(), DEADLINE).await.unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let file = json!({"name": "shop", "services": {"migrate": task}});
+        let (is_applied, stderr) = apply_compose(&cluster, &file, &[]).await;
+        assert!(is_applied, "{stderr}");
     };
     let items = async |path: &str| client.get(path).await.unwrap().expect(200).json()["items"].take();
     let history = "/barque/v1/releases/shop/shop";
@@ -84,15 +91,11 @@ async fn the_job_of_a_changed_task_goes_with_its_revision() {
 async fn an_apply_names_the_ports_and_routes_that_stay_open() {
     let cluster = Cluster::start(Options::simulated(1)).await;
     cluster.await_nodes(1).await;
-    let left_open = async |mut web: serde_json::Value, flags: &[&str]| {
+    let left_open = async |mut web: Value, flags: &[&str]| {
         web["image"] = json!("shop:1");
-        let file = json!({"name": "shop", "services": {"web": web}}).to_string();
-        let mut command = Command::new(process::barque());
-        command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
-        command.args(["apply", "-f", "-", "--skip-image-check"]).args(flags);
-        let output = process::run(command, file.as_bytes(), DEADLINE).await.unwrap();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{stderr}");
+        let file = json!({"name": "shop", "services": {"web": web}});
+        let (is_applied, stderr) = apply_compose(&cluster, &file, &[&["--skip-image-check"], flags].concat()).await;
+        assert!(is_applied, "{stderr}");
         stderr.lines().find_map(|line| Some(line.split_once("stay open until you pass --prune: ")?.1.to_owned()))
     };
     let labels = json!({
@@ -123,12 +126,8 @@ async fn a_failed_migration_leaves_the_old_version_and_is_retried() {
             "migrate": {"image": image, "annotations": annotations, "volumes": volumes},
             "web": {"image": image, "x-image-volumes": false, "depends_on": awaits, "volumes": ["uploads:/uploads"]},
         });
-        let file = json!({"name": "shop", "services": services, "volumes": {"uploads": {}}}).to_string();
-        let mut command = Command::new(process::barque());
-        command.current_dir(cluster.scratch()).env("KUBECONFIG", cluster.kubeconfig());
-        command.args(["apply", "-f", "-", "--skip-image-check"]);
-        let output = process::run(command, file.as_bytes(), DEADLINE).await.unwrap();
-        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+        let file = json!({"name": "shop", "services": services, "volumes": {"uploads": {}}});
+        apply_compose(&cluster, &file, &["--skip-image-check"]).await
     };
     let get = async |path: &str| client.get(path).await.unwrap().expect(200).json();
     let web = async || get("/apis/apps/v1/namespaces/shop/deployments/web").await["spec"].take();
