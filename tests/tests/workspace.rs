@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use barque_tests::{process, workspace_root};
+use barque_tests::{process, skip_unless, workspace_root};
 use serde_json::Value;
 
 /// Dependencies that only certain members may name.
@@ -330,12 +330,7 @@ fn members_share_versions_and_lints() {
 
 /// Files as git knows them; everything on disk when this is no checkout.
 pub(super) fn files() -> Vec<PathBuf> {
-    let output = Command::new("git").args(["ls-files"]).current_dir(workspace_root()).output();
-    if let Ok(output) = output
-        && output.status.success()
-        && !output.stdout.is_empty()
-    {
-        let text = String::from_utf8(output.stdout).unwrap();
+    if let Some(text) = git(&["ls-files"]).filter(|text| !text.is_empty()) {
         return text.lines().map(PathBuf::from).filter(|path| workspace_root().join(path).exists()).collect();
     }
     let mut found = Vec::new();
@@ -462,6 +457,29 @@ fn pages_named_by_releases_lead_on() {
     }
 }
 
+/// What a git command prints, unless it fails.
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).current_dir(workspace_root()).output().ok()?;
+    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+}
+
+/// Keeps out dead bookmarks. Give a section that is renamed or moved an `<a id="...">` with its former anchor.
+#[test]
+fn pages_keep_the_anchors_of_the_last_release() {
+    let makefile = std::fs::read_to_string(workspace_root().join("Makefile")).unwrap();
+    let release = makefile.lines().find_map(|line| line.strip_prefix("REV := ")).unwrap();
+    let released = git(&["ls-tree", "-r", "--name-only", release, "README.md", "docs"]).unwrap_or_default();
+    skip_unless!(!released.is_empty(), "a clone with history");
+    let mut lost = Vec::new();
+    for page in released.lines().filter(|page| page.ends_with(".md") && *page != "docs/SUMMARY.md") {
+        let current = anchors(&std::fs::read_to_string(workspace_root().join(page)).expect(page));
+        // The first is the title's. An unknown anchor leads to the top of the page too.
+        let sections = anchors(&git(&["show", &format!("{release}:{page}")]).expect(page)).into_iter().skip(1);
+        lost.extend(sections.filter(|anchor| !current.contains(anchor)).map(|anchor| format!("{page}#{anchor}")));
+    }
+    assert!(lost.is_empty(), "anchors of {release} that lead nowhere:\n{}", lost.join("\n"));
+}
+
 /// The text under a page's second-level heading.
 fn section<'a>(page: &'a str, anchor: &str) -> &'a str {
     page.split("\n## ").find(|text| anchors(&format!("## {text}"))[0] == anchor).expect(anchor)
@@ -579,17 +597,19 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The anchors of a page's headings, as GitHub spells them.
+/// The anchors of a page's headings, as GitHub spells them, and then its explicit ones.
 fn anchors(text: &str) -> Vec<String> {
     let titles = prose(text).filter_map(|line| line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' '));
     let is_dropped = |c: char| !c.is_alphanumeric() && c != '-' && c != '_';
-    titles.map(|title| title.trim().to_lowercase().replace(' ', "-").replace(is_dropped, "")).collect()
+    let headings = titles.map(|title| title.trim().to_lowercase().replace(' ', "-").replace(is_dropped, ""));
+    let explicit = prose(text).filter_map(|line| Some(line.split_once("<a id=\"")?.1.split_once('"')?.0.to_owned()));
+    headings.chain(explicit).collect()
 }
 
 #[test]
 fn anchors_are_checked() {
-    let text = "# A node's disk\n```sh\n# comment\n```\n### `dev --config FILE`\n#hashtag";
-    assert_eq!(anchors(text), ["a-nodes-disk", "dev---config-file"]);
+    let text = "# A node's disk\n```sh\n# comment\n```\n### `dev --config FILE`\n#hashtag\n- <a id=\"old\"></a>";
+    assert_eq!(anchors(text), ["a-nodes-disk", "dev---config-file", "old"]);
     assert!(resolves(Path::new("README.md"), "barque"));
     assert!(!resolves(Path::new("README.md"), "no-such-heading"));
     assert!(!resolves(Path::new("no-such-page.md"), ""));
