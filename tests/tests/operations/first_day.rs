@@ -65,8 +65,8 @@ fn stand_ins(site: &Site, pebble: &Pebble, traefik: &str) -> Vec<(&'static str, 
         ("shop.example.com", "shop.example.test".to_owned()),
         // Packages and images: test hosts have this machine's programs, and reach no mirror or registry.
         (
-            "apt-get update && apt-get install --yes docker.io nftables restic",
-            format!("which nft restic && docker load -qi {dir}/traefik.tar && docker load -qi {dir}/nginx.tar"),
+            "apt-get update && apt-get install --yes docker.io nftables restic curl",
+            format!("which nft restic curl && docker load -qi {dir}/traefik.tar && docker load -qi {dir}/nginx.tar"),
         ),
         ("curl -fsSLO https://dl.k8s.io/release/v1.36.3/bin/darwin/arm64/kubectl", format!("cp {kubectl} kubectl")),
         ("barque install\n", format!("barque install --ingress-image {traefik}\n")),
