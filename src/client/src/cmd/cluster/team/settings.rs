@@ -29,10 +29,10 @@ pub struct Settings {
     /// The size of its shipped images together; 10Gi for a new team.
     #[arg(long, value_name = "SIZE", value_parser = quantity)]
     pub image_storage: Option<String>,
-    /// How many LoadBalancer Services it may have, each with at least 4 node ports; 5 for a new team, or none in a cluster from before 0.4.0.
+    /// How many LoadBalancer Services it may have, each with at least 4 node ports; 5 for a new team.
     #[arg(long, value_name = "COUNT")]
     pub load_balancers: Option<u16>,
-    /// How many node ports it may have, with those of its load balancers; 30 for a new team, or only those in a cluster from before 0.4.0.
+    /// How many node ports it may have, with those of its load balancers; 30 for a new team.
     #[arg(long, value_name = "COUNT")]
     pub node_ports: Option<u16>,
     /// Any other entry of its ResourceQuota, such as count/pods=200.
