@@ -38,10 +38,10 @@ previous: deps ## Build the version that upgrade tests start from, unless it is 
 ingress-image: ## Make the ingress add-on's image from conda-forge's Traefik; `make dev` and drills then need no registry for it
 	@sh tests/tools/traefik-image.sh $(BARQUE_CLIENTS)
 
-postgresql-image: packages
+postgresql-image: packages ## Make the PostgreSQL image that tests use
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS) postgresql
 
-fabric8: packages
+fabric8: packages ## Download the Java client that one test uses
 	@$(call need,python3)
 	@sh tests/tools/clients.sh $(BARQUE_CLIENTS) fabric8
 
