@@ -471,7 +471,8 @@ fn pages_keep_the_anchors_of_the_last_release() {
     let released = git(&["ls-tree", "-r", "--name-only", release, "README.md", "docs"]).unwrap_or_default();
     skip_unless!(!released.is_empty(), "a clone with history");
     let mut lost = Vec::new();
-    for page in released.lines().filter(|page| page.ends_with(".md") && *page != "docs/SUMMARY.md") {
+    let is_markdown = |page: &str| Path::new(page).extension().is_some_and(|extension| extension == "md");
+    for page in released.lines().filter(|page| is_markdown(page) && *page != "docs/SUMMARY.md") {
         let current = anchors(&std::fs::read_to_string(workspace_root().join(page)).expect(page));
         // The first is the title's. An unknown anchor leads to the top of the page too.
         let sections = anchors(&git(&["show", &format!("{release}:{page}")]).expect(page)).into_iter().skip(1);
