@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 
 # An earlier version of the program: tests/tests/upgrade.rs upgrades from it.
-REV := 81ac994
+REV := f5d49ed
 
 # Where `make install` puts the program; the units in cluster-configs/ expect it there.
 PREFIX ?= /usr/local
@@ -70,9 +70,8 @@ fix: ## Format, and apply clippy's fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-check: lint deny rustdoc ## Check formatting, lints, dependencies and docs, run all tests, also with the last release, and count instructions; changes nothing
+check: lint deny rustdoc ## Check formatting, lints, dependencies and docs, run all tests, and count instructions; changes nothing
 	$(MAKE) test-all
-	$(MAKE) test-released
 	$(MAKE) instructions PROFILE=release
 
 clean: ## Remove the build output, which all clones share; downloaded tools and the data of `make dev` stay

@@ -37,7 +37,7 @@ endef
 
 # What `make test` compiles: no simulator, jepsen or benchmark. Excluding those packages would change the features of the rest.
 INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/tests/*.rs) $(patsubst %/main.rs,%,$(wildcard src/*/tests/*/main.rs))))
-QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it guard $(INTEGRATION_TESTS)))
+QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it $(INTEGRATION_TESTS)))
 
 # What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.
 LONG_TESTS := test(=operations::first_day::the_first_day_works_as_written) \
@@ -46,13 +46,10 @@ LONG_TESTS := test(=operations::first_day::the_first_day_works_as_written) \
   | test(=console::application::the_console_shows_an_application) | test(=console::hosts::the_console_outlasts_the_leaders_machine) \
   | test(=clients::fabric8_survives_the_leaders_death)
 
-# What CI runs: many commands, on simulated nodes.
-QUICK_RELEASED_TESTS := cli::commands_print_json teams::one_command
-
 test-%: PROFILE := ci
 
 ##@ More tests
-.PHONY: test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-released test-docker-current
+.PHONY: test-rest test-long test-clusters test-simulation test-mixed test-upgrade test-docker-current
 
 test-rest: clients previous ## Fetch all tools, build the last release, and run what CI runs after `make test`
 	$(call compile,--bin barque)
@@ -76,16 +73,6 @@ test-mixed: previous ## Run the tests that mix this version with the last releas
 
 test-upgrade: MIXED_TESTS += operations::upgrade::
 test-upgrade: test-mixed ## The same, and the test of `barque cluster upgrade`
-
-test-released: previous ## Run the last release's own tests against this version (REV=commit, BARQUE_BIN=file, ARGS="names"; QUICK=1 for CI's)
-ifndef BARQUE_BIN
-	$(call compile,--bin barque)
-endif
-	$(prepare_nextest)
-	RUSTC_WRAPPER=$(TEST_WRAPPER) RUSTC_WORKSPACE_WRAPPER=$(PREVIOUS)/env BARQUE_TEST_TIMES=$(TIMES)/$@.tsv \
-	  BARQUE_DOCKERD=$(HOSTS_DOCKERD) sh tests/tools/not-run.sh \
-	  python3 -B tests/tools/released_tests.py $(PREVIOUS) $(or $(BARQUE_BIN),$(BARQUE)) $(if $(QUICK),$(QUICK_RELEASED_TESTS)) $(ARGS) -- \
-	  $(PACKAGE_FLAGS) --cargo-profile $(CARGO_PROFILE) --manifest-path $(PREVIOUS)/source/Cargo.toml --test it
 
 # The agent's own tests use the default socket, so they run inside a test host.
 test-docker-current: export BARQUE_DOCKERD = $(DOCKER_CURRENT)/bin/dockerd

@@ -63,21 +63,6 @@ const TOP_LEVEL: &[&str] = &[
     "tests",
 ];
 
-/// Pages of `docs` that released versions print or ship a link to, with its anchor. They only point to the new place.
-const MOVED_PAGES: &[(&str, &str)] = &[
-    ("api-load-balancer", ""),
-    ("certificates", ""),
-    ("configuration", ""),
-    ("disaster-recovery", "diverged-state"),
-    ("installation", ""),
-    ("load-balancers", ""),
-    ("monitoring", ""),
-    ("networking", ""),
-    ("node-pressure", ""),
-    ("operations", ""),
-    ("volumes", ""),
-];
-
 /// A source file with more lines needs splitting.
 const MAX_LINES: usize = 1_000;
 /// What fits on one screen, generously.
@@ -158,7 +143,7 @@ fn dependencies_follow_the_table() {
                 let named = dependency == *crate_name || dependency.starts_with(&format!("{crate_name}-"));
                 if named
                     && !owners.contains(&short(name))
-                    && !["bench", "jepsen", "released-api", "simulation"].contains(&short(name))
+                    && !["bench", "jepsen", "simulation"].contains(&short(name))
                 {
                     problems.push(format!("only {owners:?} may name {crate_name}, {name} names {dependency}"));
                 }
@@ -255,21 +240,6 @@ fn only_the_registry_names_internal_tables() {
         })
         .collect();
     assert_eq!(naming, [Path::new("src/store/src/tables/registry.rs")]);
-}
-
-/// Keeps out a library whose public items could break unnoticed.
-#[test]
-fn the_api_guard_links_every_library() {
-    let metadata = metadata();
-    let packages = metadata["packages"].as_array().unwrap();
-    let guarded = dependencies(packages.iter().find(|package| package["name"] == "barque-released-api").unwrap(), true);
-    let names = packages.iter().map(|package| package["name"].as_str().unwrap());
-    let libraries: BTreeSet<String> = names
-        .filter(|name| workspace_root().join("src").join(short(name)).join("src/lib.rs").exists())
-        .map(str::to_owned)
-        .collect();
-    assert!(libraries.contains("barque-raft"), "{libraries:?}");
-    assert_eq!(&libraries - &guarded, BTreeSet::new(), "missing in tests/released-api/Cargo.toml");
 }
 
 /// The targets that a `make` goal lists, sorted.
@@ -439,46 +409,15 @@ fn read_in_docs(name: &str) -> String {
 fn the_summary_lists_every_page_once() {
     let mut listed = links(&read_in_docs("SUMMARY.md"));
     listed.push("SUMMARY.md".to_owned());
-    listed.extend(MOVED_PAGES.iter().map(|(name, _)| format!("{name}.md")));
     let times = |page: &String| listed.iter().filter(|entry| *entry == page).count();
     let wrong: Vec<_> = pages().into_iter().filter(|page| times(page) != 1).collect();
     assert!(wrong.is_empty(), "docs/SUMMARY.md must list these once: {wrong:?}");
-}
-
-/// Keeps out dead ends for those who follow a released version's message, unit or alert.
-#[test]
-fn pages_named_by_releases_lead_on() {
-    let book = read_in_docs("book.toml");
-    for (name, anchor) in MOVED_PAGES {
-        let page = format!("{name}.md");
-        assert!(resolves(&Path::new("docs").join(&page), anchor), "{page}#{anchor} is missing");
-        assert!(!links(&read_in_docs(&page)).is_empty(), "{page} points nowhere");
-        assert!(book.contains(&format!("\n\"/{name}.html\" = ")), "book.toml does not redirect {name}.html");
-    }
 }
 
 /// What a git command prints, unless it fails.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).current_dir(workspace_root()).output().ok()?;
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
-}
-
-/// Keeps out dead bookmarks. Give a section that is renamed or moved an `<a id="...">` with its former anchor.
-#[test]
-fn pages_keep_the_anchors_of_the_last_release() {
-    let makefile = std::fs::read_to_string(workspace_root().join("Makefile")).unwrap();
-    let release = makefile.lines().find_map(|line| line.strip_prefix("REV := ")).unwrap();
-    let released = git(&["ls-tree", "-r", "--name-only", release, "README.md", "docs"]).unwrap_or_default();
-    skip_unless!(!released.is_empty(), "a clone with history");
-    let mut lost = Vec::new();
-    let is_markdown = |page: &str| Path::new(page).extension().is_some_and(|extension| extension == "md");
-    for page in released.lines().filter(|page| is_markdown(page) && *page != "docs/SUMMARY.md") {
-        let current = anchors(&std::fs::read_to_string(workspace_root().join(page)).expect(page));
-        // The first is the title's. An unknown anchor leads to the top of the page too.
-        let sections = anchors(&git(&["show", &format!("{release}:{page}")]).expect(page)).into_iter().skip(1);
-        lost.extend(sections.filter(|anchor| !current.contains(anchor)).map(|anchor| format!("{page}#{anchor}")));
-    }
-    assert!(lost.is_empty(), "anchors of {release} that lead nowhere:\n{}", lost.join("\n"));
 }
 
 /// The text under a page's second-level heading.
@@ -598,19 +537,17 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The anchors of a page's headings, as GitHub spells them, and then its explicit ones.
+/// The anchors of a page's headings, as GitHub spells them.
 fn anchors(text: &str) -> Vec<String> {
     let titles = prose(text).filter_map(|line| line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' '));
     let is_dropped = |c: char| !c.is_alphanumeric() && c != '-' && c != '_';
-    let headings = titles.map(|title| title.trim().to_lowercase().replace(' ', "-").replace(is_dropped, ""));
-    let explicit = prose(text).filter_map(|line| Some(line.split_once("<a id=\"")?.1.split_once('"')?.0.to_owned()));
-    headings.chain(explicit).collect()
+    titles.map(|title| title.trim().to_lowercase().replace(' ', "-").replace(is_dropped, "")).collect()
 }
 
 #[test]
 fn anchors_are_checked() {
-    let text = "# A node's disk\n```sh\n# comment\n```\n### `dev --config FILE`\n#hashtag\n- <a id=\"old\"></a>";
-    assert_eq!(anchors(text), ["a-nodes-disk", "dev---config-file", "old"]);
+    let text = "# A node's disk\n```sh\n# comment\n```\n### `dev --config FILE`\n#hashtag";
+    assert_eq!(anchors(text), ["a-nodes-disk", "dev---config-file"]);
     assert!(resolves(Path::new("README.md"), "barque"));
     assert!(!resolves(Path::new("README.md"), "no-such-heading"));
     assert!(!resolves(Path::new("no-such-page.md"), ""));

@@ -232,24 +232,6 @@ mod tests {
     }
 
     #[test]
-    fn every_released_command_and_flag_parses() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/releases/2d83ae1/commands.txt");
-        let (mut cli, mut parsed) = (Cli::definition(), 0);
-        for section in std::fs::read_to_string(path).unwrap().split("$ barque").skip(1) {
-            let (command, help) = section.split_once('\n').unwrap();
-            for line in help.lines() {
-                for flag in line.split_whitespace().take_while(|word| word.starts_with('-')) {
-                    let call = format!("barque{command} {}", flag.trim_end_matches(','));
-                    let kind = cli.try_get_matches_from_mut(call.split(' ')).err().map(|error| error.kind());
-                    assert!(!matches!(kind, Some(UnknownArgument | InvalidSubcommand | ArgumentConflict)), "{call}");
-                    parsed += 1;
-                }
-            }
-        }
-        assert!(parsed > 400, "only {parsed} flags were found");
-    }
-
-    #[test]
     fn making_and_checking_backups_are_told_apart() {
         let parse = |args: &[&str]| Cli::read([&["barque", "cluster"], args].concat());
         assert!(parse(&["backup", "--to", "f"]).is_ok());

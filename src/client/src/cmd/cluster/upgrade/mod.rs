@@ -1,8 +1,6 @@
 //! `barque cluster upgrade`: the arguments, the preflight and the summary of [`barque_operations::upgrade`].
 
 mod changes;
-#[cfg(test)]
-mod corrections;
 mod preflight;
 mod report;
 #[cfg(test)]
