@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use barque_tests::{process, skip_unless, workspace_root};
+use barque_tests::{process, workspace_root};
 use serde_json::Value;
 
 /// Dependencies that only certain members may name.
@@ -141,9 +141,7 @@ fn dependencies_follow_the_table() {
         for dependency in dependencies(package, true) {
             for (crate_name, owners) in ONLY {
                 let named = dependency == *crate_name || dependency.starts_with(&format!("{crate_name}-"));
-                if named
-                    && !owners.contains(&short(name))
-                    && !["bench", "jepsen", "simulation"].contains(&short(name))
+                if named && !owners.contains(&short(name)) && !["bench", "jepsen", "simulation"].contains(&short(name))
                 {
                     problems.push(format!("only {owners:?} may name {crate_name}, {name} names {dependency}"));
                 }

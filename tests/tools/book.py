@@ -94,7 +94,7 @@ class Page(HTMLParser):
 
 
 def dead_links(book: Path) -> list[str]:
-    """The links of a built book, redirects included, that lead to no file or anchor in it."""
+    """The links of a built book that lead to no file or anchor in it."""
     pages = {path: Page(path) for path in book.rglob("*.html") if path.name not in GENERATED}
     dead = []
     for path, page in pages.items():

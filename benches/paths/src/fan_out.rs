@@ -6,8 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_api::world::World;
+use barque_apiserver::Api;
 use barque_apiserver::http::PeerUser;
-use barque_apiserver::{Api, Pipeline, PipelineOptions, RequestContext, User};
+use barque_pipeline::auth::User;
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{Pipeline, RequestContext};
 use barque_store::{Limits, MemoryStore, Store};
 use bytes::Bytes;
 use http::Request;

@@ -8,7 +8,9 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_raft::{Bounds, MASTER_PREFIX, MASTERS_GROUP, MEMBERS, Member, Options, PeerTls, RaftStore, Role, incoming};
+use barque_raft::{Bounds, MEMBERS, Options, RaftStore, Role, incoming};
+use barque_raft_model::options::Member;
+use barque_raft_model::tls::{MASTER_PREFIX, MASTERS_GROUP, PeerTls};
 use barque_store::{MasterId, Store, TxnOutcome};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};

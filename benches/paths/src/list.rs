@@ -7,8 +7,9 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_apiserver::Api;
 use barque_apiserver::http::PeerUser;
-use barque_apiserver::{Api, User};
+use barque_pipeline::auth::User;
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};

@@ -7,12 +7,15 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::world::World;
+use barque_apiserver::Api;
 use barque_apiserver::http::{PeerUser, encode_protobuf};
-use barque_apiserver::{Api, Pipeline, PipelineClient, PipelineOptions, RequestContext, User, reconcile_rbac};
+use barque_pipeline::auth::User;
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{Pipeline, PipelineClient, RequestContext, reconcile_rbac};
 use barque_raft::state::changes::Changes;
 use barque_raft::state::db::Meta;
 use barque_raft::types::Batch;
-use barque_raft::{KeyRing, Vault};
+use barque_raft_model::vault::{KeyRing, Vault};
 use barque_runtime::{Client, EventSource, Write, WriteKind};
 use barque_store::{
     Draft, Key, Limits, MemoryStore, Op, Precondition, Record, Replica, RequestId, Store, Term, Txn, codec,

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_api::Object;
-use barque_api::typed;
 use barque_api::world::World;
-use barque_apiserver::{Pipeline, PipelineClient, PipelineOptions, RequestContext};
+use barque_api::{Object, typed};
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{Pipeline, PipelineClient, RequestContext};
 use barque_runtime::{Client, DutyContext, EventSource, LeaderToken, Write, WriteKind};
 use barque_scheduler::node::NodeInfo;
 use barque_scheduler::pod::PodInfo;

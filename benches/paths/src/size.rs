@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_raft::{Bounds, Member, RaftStore};
+use barque_raft::{Bounds, RaftStore};
+use barque_raft_model::options::Member;
 use barque_store::{MasterId, Store, Txn, TxnOutcome};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::Object;
-use barque_raft::{Member, Options, RaftStore};
+use barque_raft::{Options, RaftStore};
+use barque_raft_model::options::Member;
 use barque_store::{Draft, Key, MasterId, Op, RequestId, Store, Txn};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use barque_admin::routes::GetChallenge;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, Router, User};
+use barque_apiserver::{OwnAnswer, Router};
+use barque_pipeline::auth::User;
 use barque_store::Store;
 use barque_store::tables::{DecodeError, Table, registry};
 

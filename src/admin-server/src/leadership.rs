@@ -10,10 +10,11 @@ use async_trait::async_trait;
 use barque_admin::messages::LeadershipReport;
 use barque_admin::routes::GetLeadership;
 use barque_api::StatusError;
-use barque_apiserver::User;
 use barque_master::LEADER_LEASE;
 use barque_master::readiness::{OUTAGE_AFTER, Readiness};
-use barque_raft::{Description, LeaderChange, MemberRole, RaftStore, Status};
+use barque_model::member::MemberRole;
+use barque_pipeline::auth::User;
+use barque_raft::{Description, LeaderChange, RaftStore, Status};
 use barque_runtime::{Duty, DutyContext, EventNote, EventType, ObjectName, record_event};
 use barque_store::{Leadership, MasterId, Store, Term};
 use serde_json::{Value, json};
@@ -202,7 +203,8 @@ fn note(status: &Status, change: &LeaderChange, write_gap: Option<Duration>) -> 
 
 #[cfg(test)]
 mod tests {
-    use barque_raft::{Digest, Measured, Member, MemberStatus, Role};
+    use barque_raft::{Digest, Measured, MemberStatus, Role};
+    use barque_raft_model::options::Member;
     use barque_store::Revision;
 
     use super::*;

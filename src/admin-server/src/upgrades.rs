@@ -8,13 +8,16 @@ use barque_admin::operations::Kind;
 use barque_admin::routes::UpgradeAction;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, User};
+use barque_apiserver::OwnAnswer;
 use barque_master::member_endpoint::member_endpoint;
 use barque_master::nodes::NodeStreams;
 use barque_master::restart_lock;
+use barque_model::member::MemberRole;
+use barque_pipeline::auth::User;
 use barque_pki::certificates::Certificates;
 use barque_process::errors;
-use barque_raft::{Member, MemberRole, RaftStore};
+use barque_raft::RaftStore;
+use barque_raft_model::options::Member;
 use barque_upgrade::rpc::{self, UpgradeService};
 use barque_upgrade::{Action, TrialState, Upgrader};
 use bytes::Bytes;
@@ -34,7 +37,7 @@ const RESTART_TIME: Duration = Duration::from_mins(3);
 /// Admits a request to a member's cluster port. Witnesses have masters' certificates too, and are refused.
 pub fn admit_master(store: &RaftStore, request: &Request<()>) -> Result<(), Status> {
     let chain = request.peer_certs();
-    let caller = barque_raft::master_of(chain.as_deref().map(Vec::as_slice)).ok();
+    let caller = barque_raft_model::tls::master_of(chain.as_deref().map(Vec::as_slice)).ok();
     if store.members().iter().any(|member| Some(member.id) == caller && member.role != MemberRole::Witness) {
         Ok(())
     } else {

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{machine, names};
-use barque_node::NodeConfig;
+use barque_node::masters::Masters;
+use barque_node::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
+use barque_node::{NodeConfig, renewal};
+use barque_settings::AgentError;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use barque_upgrade::rpc::UpgradeService;
@@ -25,27 +28,21 @@ use crate::docker::mounts::support::Support;
 use crate::docker::pressure::{Manager, Shutdown};
 use crate::docker::{self, DockerRuntime};
 use crate::engine::{self, Engine, Site};
-use crate::error::AgentError;
 use crate::fencing::Keeper;
-use crate::hugepages;
 use crate::identity::{Identity, unless_copy};
-use crate::logs;
 use crate::member::Member;
 use crate::node::{self, Machine, line_of};
-use crate::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
 use crate::pods::named_user;
-use crate::quantity;
-use crate::renewal;
 use crate::runtime::{Page, PodRuntime};
 use crate::services::{dns, proxy};
 use crate::session::Session;
-use crate::session::masters::Masters;
 use crate::simulated::SimulatedRuntime;
 use crate::state::StateFile;
 use crate::tokens::FromMasters;
 use crate::volumes::{node_local, node_volumes};
+use crate::{hugepages, logs, quantity};
 
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
@@ -398,7 +395,7 @@ pub async fn docker_host_address(socket: &str) -> Option<IpAddr> {
 /// # Errors
 /// When the engine cannot be reached or refuses.
 pub async fn remove_cluster_containers(cluster_id: &str) -> Result<(), AgentError> {
-    remove_cluster_containers_at(crate::options::DEFAULT_DOCKER_SOCKET, cluster_id).await
+    remove_cluster_containers_at(barque_node::options::DEFAULT_DOCKER_SOCKET, cluster_id).await
 }
 
 /// Removes all containers of a cluster from the engine at `socket`, and the

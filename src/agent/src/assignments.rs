@@ -14,12 +14,12 @@ use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
 use barque_api::k8s_openapi::api::node::v1::RuntimeClass;
 use barque_api::node_volumes::FINALIZER;
 use barque_api::typed::{self, Decode};
+use barque_network::services::Services;
 use barque_proto::fingerprint::{self, Fingerprint};
 use barque_proto::v1::{AssignedObject, Assignment, ObjectRef};
 use bytes::Bytes;
 
 use crate::pods::model::{Desired, claims, ephemeral, references};
-use crate::services::Services;
 
 /// Objects one assignment may hold. A node has at most a few hundred Pods; what
 /// is far beyond that is a mistake, not an order.
@@ -531,8 +531,9 @@ fn pick<T>(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn object(resource: &str, name: &str, uid: &str, revision: u64, body: serde_json::Value) -> AssignedObject {
         let mut json = body;

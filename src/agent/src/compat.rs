@@ -1,11 +1,11 @@
 //! Released ways to start an agent, as adapters to [`Agent::serve`].
 
 use barque_node::{NodeConfig, Options};
+use barque_settings::AgentError;
 use barque_settings::extensions::AgentExtensions;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
-use crate::error::AgentError;
 
 impl Agent {
     /// As [`Agent::serve`], with only the options of 0.3.0.

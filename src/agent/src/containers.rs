@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
+use barque_settings::AgentError;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest};
 use bollard::query_parameters::{InspectContainerOptions, KillContainerOptionsBuilder};
 use futures::StreamExt as _;
 
-use crate::{AgentError, engine};
+use crate::engine;
 
 /// How long a container may take to end before it is started again.
 const END_DEADLINE: Duration = Duration::from_secs(90);

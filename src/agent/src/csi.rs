@@ -10,6 +10,8 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_csi::{Error, Host, Manager, Request, Settings};
 use barque_mounts::FsGroup;
+use barque_node::options::Options;
+use barque_settings::AgentError;
 use reqwest::Method;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use crate::api_client::ApiClient;
 use crate::node::line_of;
 use crate::outbox::Outbox;
-use crate::{AgentError, Options};
 
 /// The default of [`Options::kubelet_dir`].
 const KUBELET_DIR: &str = "/var/lib/kubelet";

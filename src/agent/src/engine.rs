@@ -19,7 +19,9 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
 use barque_api::world::World;
 use barque_network::attachments;
+use barque_node::options::DockerOptions;
 use barque_process::errors::chain;
+use barque_settings::AgentError;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerUpdateBody,
@@ -35,9 +37,7 @@ use futures::StreamExt as _;
 pub use self::exec::ExecError;
 use self::namespaces::Mounts;
 use self::ownership::{Listed, Origin};
-use crate::error::AgentError;
 use crate::node::address_towards;
-use crate::options::DockerOptions;
 use crate::pods::model::{ContainerRecord, Exit, Limits, Observed, RunState, SandboxRecord};
 use crate::pods::redact::{MARK, redact};
 use crate::pods::registry::Credentials;

@@ -1,3 +1,1 @@
 //! Why an agent stops by itself.
-
-pub use barque_settings::AgentError;

@@ -62,9 +62,6 @@ pub mod volumes;
 pub use agent::{
     Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,
 };
-pub use barque_node::{options, renewal};
 pub use engine::namespaces::pods_with_mounted_namespaces;
-pub use error::AgentError;
 pub use identity::is_copy;
 pub use network::{foreign_listeners, stored_topology};
-pub use options::Options;

@@ -6,12 +6,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use barque_node::allowed_masters::AllowedMasters;
+use barque_node::masters::Masters;
+use barque_node::options::Tls;
 use barque_node::probes::MasterProbes;
 use barque_proto::v1::agent_streams_server::{AgentStreams, AgentStreamsServer};
 use barque_proto::v1::agent_user_exec_server::{AgentUserExec, AgentUserExecServer};
 use barque_proto::v1::{
     ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput, UserExecInput, exec_input, port_input,
 };
+use barque_settings::AgentError;
 use futures::{Stream, StreamExt as _};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -21,11 +24,8 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::endpoints::Endpoints;
 use crate::endpoints::access::Access;
 use crate::endpoints::server::Server;
-use crate::error::AgentError;
 use crate::incoming;
-use crate::options::Tls;
 use crate::runtime::{ExecOutputs, PodRuntime};
-use crate::session::masters::Masters;
 
 /// Bytes of one message.
 const MAX_CHUNK: usize = 64 << 10;

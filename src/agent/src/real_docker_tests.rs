@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::ConfigMap;
 use barque_api::world::World;
+use barque_node::options::{DEFAULT_DOCKER_SOCKET, DockerOptions};
 use barque_proto::v1::{
     AgentEvent, ExecInput, ExecStart, LogsRequest, PortInput, PortStart, StatusReceipt, exec_input, exec_output,
     port_input,
@@ -23,7 +24,6 @@ use crate::containers::Containers;
 use crate::docker::create::Site;
 use crate::docker::engine::{self, Engine};
 use crate::docker::{DockerRuntime, labels};
-use crate::options::{DEFAULT_DOCKER_SOCKET, DockerOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
 use crate::pods::model::{Desired, ephemeral};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
+use barque_network::services::Services;
 use barque_node::allowed_masters::AllowedMasters;
 use barque_proto::v1::{ExecInput, ExecOutput, ExecStart, LogsRequest, NodeUsage, PortInput, PortStart};
 use bytes::Bytes;
@@ -13,7 +14,6 @@ use futures::Stream;
 use tonic::service::Routes;
 
 use crate::assignments::{Assignments, PodChange, Views};
-use crate::services::Services;
 
 /// Changes of what a node shall run.
 #[derive(Debug)]

@@ -14,6 +14,7 @@ use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::typed::Encode;
 use barque_api::world::World;
+use barque_node::options::SimulatedOptions;
 use barque_proto::v1::{LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodUsage};
 use bollard::models::ImageConfig;
 use bytes::Bytes;
@@ -23,15 +24,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::assignments::PodChange;
-use crate::options::SimulatedOptions;
 use crate::outbox::Outbox;
 use crate::pods::backoff::CRASH;
-use crate::pods::compose;
 use crate::pods::decide::{Action, Decision, already_terminal, decide};
 use crate::pods::logged::logged;
 use crate::pods::model::*;
 use crate::pods::ports::HostPorts;
-use crate::pods::{admission, status, sysctls};
+use crate::pods::{admission, compose, status, sysctls};
 use crate::runtime::{LogStream, PodRuntime, Update};
 use crate::simulated_usage::{self as usage, Spent};
 

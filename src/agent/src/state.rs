@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_model::json::{mask_reserved, unmask_reserved};
+use barque_settings::AgentError;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -27,7 +28,6 @@ use serde_json::value::RawValue;
 pub(crate) use self::writer::Flush;
 use self::writer::{Staged, Step, Writer};
 use crate::assignments::{Assignments, Held, Key};
-use crate::error::AgentError;
 use crate::state_key::StateKey;
 
 /// Version of the file's format.

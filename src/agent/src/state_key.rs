@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use barque_process::files::write_secret;
+use barque_settings::AgentError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
-
-use crate::error::AgentError;
 
 const KEY_BYTES: usize = 32;
 

@@ -1,8 +1,7 @@
 //! A certificate authority for tests.
 
+use barque_node::options::Tls;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-
-use crate::options::Tls;
 
 /// An authority, a master's certificate, and an agent's in files.
 pub(crate) struct Certificates {

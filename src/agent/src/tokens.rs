@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::clock;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_node::masters::Masters;
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{PodToken, PodTokenRequest};
 use base64::Engine as _;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 pub use crate::pods::files::{Wish, wish};
 use crate::pods::model::Desired;
-use crate::session::masters::Masters;
 use crate::state_key::StateKey;
 
 /// How long a master may take to answer.

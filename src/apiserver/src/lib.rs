@@ -1,12 +1,10 @@
-//! The API server: HTTP on top of the write pipeline of [`barque_pipeline`], whose
-//! modules it re-exports.
+//! The API server: HTTP on top of the write pipeline of [`barque_pipeline`].
 //!
 //! - [`http`]: paths, content types, lists, watches, discovery, health.
 //! - [`aggregate`]: groups that extension API servers serve.
 //! - [`fairness`]: API Priority and Fairness.
 
 pub mod aggregate;
-pub mod auth;
 pub mod fairness;
 pub mod http;
 pub mod options;
@@ -14,20 +12,10 @@ pub mod options;
 #[cfg(test)]
 mod testing;
 
-use barque_pipeline::gather;
-
 pub use aggregate::{Authentication, Keeper};
-pub use auth::{Authenticator, Authorizer, User};
-pub use barque_api::patch::PatchType as PatchKind;
-pub use barque_pipeline::{admission, audit, outbound, pipeline, records};
+use barque_outbound::gather;
 pub use http::{
-    Api, ApiBuilder, ExecRequest, FromContainer, FromPort, FromProcess, HealthCheck, LogRequest, NodeProxy, OwnAnswer,
-    OwnPaths, OwnRequest, PortRequest, Router, ServerTls, ToContainer, ToProcess, decode_protobuf, decoders,
-    encode_protobuf, serve,
+    Api, ApiBuilder, ExecRequest, FromContainer, FromProcess, HealthCheck, LogRequest, NodeProxy, OwnAnswer, OwnPaths,
+    OwnRequest, PortRequest, Router, ToContainer, ToProcess, decode_protobuf, decoders, encode_protobuf, serve,
 };
-pub use options::{PipelineOptions, ServerOptions};
-pub use pipeline::history;
-pub use pipeline::{
-    ApiService, Consistency, Converter, DeleteOptions, Door, FieldValidation, MasterIdentity, Measurements, Patch,
-    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term, reconcile_rbac,
-};
+pub use options::ServerOptions;

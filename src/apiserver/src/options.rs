@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use barque_pipeline::options::PipelineOptions;
-
 /// Options of the HTTP side.
 #[derive(Debug, Clone)]
 pub struct ServerOptions {

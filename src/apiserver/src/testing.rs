@@ -10,19 +10,21 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::world::World;
+use barque_pipeline::auth::token::service_account::{
+    ServiceAccountAuthenticator, ServiceAccountOptions, ServiceAccountTokens,
+};
+use barque_pipeline::auth::{Authenticator, TokenFile};
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{Pipeline, RequestContext};
 use barque_store::{Limits, MemoryStore, Store};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::Value;
-
-use crate::auth::token::service_account::{ServiceAccountAuthenticator, ServiceAccountOptions, ServiceAccountTokens};
-use crate::auth::{Authenticator, TokenFile};
-use crate::http::{Api, PeerUser};
-use crate::options::{PipelineOptions, ServerOptions};
-use crate::pipeline::{Pipeline, RequestContext};
-
 pub(crate) use shared::{Kept, Recorder, add_node, add_pod, config_map, deployment, gzip, parse, pod};
+
+use crate::http::{Api, PeerUser};
+use crate::options::ServerOptions;
 
 pub(crate) struct Cluster {
     pub store: Arc<MemoryStore>,
@@ -73,9 +75,9 @@ impl Cluster {
     /// accounts.
     pub async fn with_roles(self) -> Self {
         let context = RequestContext::internal("test", None);
-        crate::auth::rbac::defaults::reconcile(&self.pipeline, &context).await.expect("roles");
+        barque_pipeline::reconcile_rbac(&self.pipeline, &context).await.expect("roles");
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
-        let key = crate::auth::token::jwt::SigningKey::from_pem(&key).expect("a key");
+        let key = barque_pipeline::auth::token::jwt::SigningKey::from_pem(&key).expect("a key");
         let tokens = Arc::new(ServiceAccountTokens::new(ServiceAccountOptions::default(), Some(key), Vec::new()));
         let store: Arc<dyn Store> = Arc::clone(&self.store) as _;
         let accounts = ServiceAccountAuthenticator::new(Arc::clone(&tokens), store, World::system())

@@ -9,8 +9,9 @@ use barque_backup::{Backup, FormatError, RecoveryKey, stored_keys};
 use barque_config::ServerConfig;
 use barque_pki::inspect;
 use barque_process::files;
-use barque_raft::backup::Reader;
-use barque_raft::{KeyRing, Member, Vault};
+use barque_raft_model::backup::Reader;
+use barque_raft_model::options::Member;
+use barque_raft_model::vault::{KeyRing, Vault};
 use barque_store::tables::registry::{CA_ROTATIONS, KEY_ROTATIONS, MEMBERS, RECOVERY_KEYS, SETTINGS};
 use barque_store::{MasterId, Snapshot, StoreError};
 
@@ -91,7 +92,7 @@ impl Basis {
 mod tests {
     use barque_backup::{Bundle, Sealer};
     use barque_pki::Authority;
-    use barque_raft::backup::{Header, Writer};
+    use barque_raft_model::backup::{Header, Writer};
 
     use super::*;
 

@@ -7,9 +7,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use barque_backup::{Backup, BackupName, RecoveryKey};
-use barque_raft::backup::Reader;
 use barque_raft::disk::{Space, system_probe};
-use barque_raft::{Epoch, Vault};
+use barque_raft_model::backup::Reader;
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::vault::Vault;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
@@ -187,7 +188,7 @@ fn kept(files: &[LocalFile], keep: usize, data_disk: Option<Space>) -> usize {
 #[cfg(test)]
 mod tests {
     use barque_api::k8s_openapi::jiff::Timestamp;
-    use barque_raft::backup::Writer;
+    use barque_raft_model::backup::Writer;
     use serde_json::json;
 
     use super::*;

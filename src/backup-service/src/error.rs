@@ -53,7 +53,7 @@ pub enum Error {
 impl From<Error> for StatusError {
     fn from(error: Error) -> Self {
         match error {
-            Error::Store(error) => barque_apiserver::pipeline::store_error(&error),
+            Error::Store(error) => barque_pipeline::pipeline::store_error(&error),
             other => Self::internal(chain(&other)),
         }
     }

@@ -3,7 +3,8 @@
 
 use barque_api::world::World;
 use barque_master::records;
-use barque_raft::{Member, RaftStore};
+use barque_raft::RaftStore;
+use barque_raft_model::options::Member;
 use barque_store::tables::{Table, registry};
 use barque_store::{MasterId, Snapshot, Store};
 use tracing::debug;

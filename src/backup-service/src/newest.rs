@@ -49,7 +49,7 @@ impl Backups {
         }
         let (path, today) = (self.directory.path_of(&name), today.clone());
         let read = move || {
-            let file = File::open(path).map_err(barque_raft::backup::BackupError::from)?;
+            let file = File::open(path).map_err(barque_raft_model::backup::BackupError::from)?;
             Basis::read(BufReader::new(file), &today)
         };
         let newest = Some(inspected(name, spawn_blocking(read).await?));

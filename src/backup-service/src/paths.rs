@@ -5,8 +5,10 @@ use std::sync::Arc;
 use barque_admin::messages::{ObjectHistory, ObjectRevision, Undeletion};
 use barque_admin::routes::{GetHistory, GetPastObject, StreamBackup, Undelete};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::history::{Change, History, Version};
-use barque_apiserver::{OwnAnswer, Pipeline, RequestContext, Router, Target, User};
+use barque_apiserver::{OwnAnswer, Router};
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::history::{Change, History, Version};
+use barque_pipeline::pipeline::{Pipeline, RequestContext, Target};
 use barque_store::Revision;
 use barque_teams::rights::Right;
 use futures::StreamExt;
@@ -56,7 +58,7 @@ impl BackupPaths {
         let prepared = if format >= 2 {
             source.prepare(now).await?
         } else {
-            source.prepare_format_1(now).await.map_err(|error| barque_apiserver::pipeline::store_error(&error))?
+            source.prepare_format_1(now).await.map_err(|error| barque_pipeline::pipeline::store_error(&error))?
         };
         let (header, pieces) = (prepared.header, prepared.pieces);
         tracing::info!(user = user.name, revision = header.revision, id = header.id, "streaming a backup");

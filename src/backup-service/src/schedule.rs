@@ -9,9 +9,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_backup::S3Config;
+use barque_model::member::MemberRole;
 use barque_process::errors::chain;
-use barque_raft::{MemberRole, MemberStatus};
+use barque_raft::MemberStatus;
+use barque_settings::S3Config;
 use barque_store::{MasterId, Store, StoreError};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
@@ -206,7 +207,7 @@ mod tests {
     #[test]
     fn turns_follow_from_who_is_there() {
         let status = |id, role| {
-            let member = barque_raft::Member { id: MasterId(id), role, ..Default::default() };
+            let member = barque_raft_model::options::Member { id: MasterId(id), role, ..Default::default() };
             MemberStatus { member, voter: true, connected: true, lag: None }
         };
         let members =

@@ -7,8 +7,9 @@ use barque_api::world::{World, format_time};
 use barque_backup::{RecoveryKey, Sealer, stored_keys};
 use barque_config::MasterConfig;
 use barque_config::generations::Feature;
-use barque_raft::backup::{Header, Pieces};
-use barque_raft::{RaftStore, Vault};
+use barque_raft::RaftStore;
+use barque_raft_model::backup::{Header, Pieces};
+use barque_raft_model::vault::Vault;
 use barque_store::{Snapshot, Store, StoreError};
 use tracing::warn;
 

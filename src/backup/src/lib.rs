@@ -12,7 +12,6 @@ mod name;
 mod s3;
 pub mod stored_keys;
 
-pub use barque_settings::S3Config;
 pub use bundle::Bundle;
 pub use format::{Backup, FormatError, Sealer, Unsealed, verify};
 pub use history::History;

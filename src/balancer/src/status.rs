@@ -4,7 +4,8 @@ use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
-use barque_network::balancer::{CONDITION, NODE_ADDRESSES, VIRTUAL_IP, node_addresses_message};
+use barque_model::load_balancer::{CONDITION, VIRTUAL_IP};
+use barque_network::balancer::{NODE_ADDRESSES, node_addresses_message};
 use serde_json::{Value, json};
 
 use crate::model::{Placement, Port};

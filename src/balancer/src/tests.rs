@@ -2,8 +2,8 @@
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::{Object, typed};
+use barque_model::load_balancer::Holder;
 use barque_network::addresses::DIAL_OUT;
-use barque_network::balancer::Holder;
 use barque_network::host::listeners::Report;
 use barque_network::records::Protocol::{Tcp, Udp};
 use barque_network::vip::Subnets;

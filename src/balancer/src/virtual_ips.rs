@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use barque_network::balancer::Holder;
+use barque_model::load_balancer::Holder;
 use barque_settings::{AddressRange, PoolConfig};
 
 use crate::model::{Candidate, Cluster, Decision, Placement, Request};

@@ -6,10 +6,10 @@ use barque_admin::messages::CertificateReport;
 use barque_admin::routes::GetCertificates;
 use barque_api::StatusError;
 use barque_api::world::{World, format_time};
-use barque_apiserver::User;
 use barque_config::ServerConfig;
 use barque_master::access;
 use barque_master::master_names::MasterNames;
+use barque_pipeline::auth::User;
 use barque_pki::certificates::{self, Certificates, authority_key};
 use barque_pki::inspect::{self, Inspected};
 use barque_pki::{Authority, Subject};
@@ -56,7 +56,7 @@ impl Issuer {
         let der = CertificateDer::from(shown.to_vec());
         let old = Inspected::of(&der).ok_or_else(|| Status::invalid_argument("the certificate cannot be read"))?;
         // Administrators' end when they end, and so do those of former members.
-        let member = || barque_raft::master_of(Some(std::slice::from_ref(&der))).is_ok_and(&self.is_member);
+        let member = || barque_raft_model::tls::master_of(Some(std::slice::from_ref(&der))).is_ok_and(&self.is_member);
         if Identity::from_certificate(&der).is_none() && !member() {
             return Err(Status::permission_denied(format!("{:?} is neither an agent nor a member", old.name)));
         }
@@ -184,7 +184,7 @@ mod tests {
         config.tls = tls;
         let is_member = Box::new(|id| id == MasterId(4));
         let reserved: ReservedNames =
-            Box::new(|_| Ok(MasterNames::new(&[], &["10.0.0.1".into()], barque_raft::FEATURE_LEVEL)));
+            Box::new(|_| Ok(MasterNames::new(&[], &["10.0.0.1".into()], barque_raft_model::FEATURE_LEVEL)));
         Issuer::new(Certificates::read(&config.tls, None).unwrap(), config, is_member, reserved, world)
     }
 

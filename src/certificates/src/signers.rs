@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_apiserver::auth::{Attributes, User};
-use barque_apiserver::{Pipeline, RequestContext};
 use barque_config::ServerConfig;
 use barque_controllers::{CertificateAuthority, Signed};
 use barque_master::master_names::MasterNames;
+use barque_pipeline::auth::{Attributes, User};
+use barque_pipeline::pipeline::{Pipeline, RequestContext};
 use barque_pki::{Authority, Purpose, Wish, inspect};
 use barque_process::errors;
 use base64::Engine;

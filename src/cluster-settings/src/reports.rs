@@ -8,7 +8,8 @@ use barque_api::world::World;
 use barque_config::MasterConfig;
 use barque_config::cluster_settings::compared_sections;
 use barque_master::records;
-use barque_raft::{MemberRole, MemberStatus, RaftStore};
+use barque_model::member::MemberRole;
+use barque_raft::{MemberStatus, RaftStore};
 use barque_store::tables::{Table, registry};
 use barque_store::{Key, MasterId, Op, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -89,7 +90,7 @@ pub async fn publish(store: &RaftStore, world: &World, report: &Report) -> Resul
         return Ok(());
     }
     let is_removed =
-        |key: &Key| key.object.name.parse().is_ok_and(|id| barque_raft::is_removed(&snapshot, MasterId(id)));
+        |key: &Key| key.object.name.parse().is_ok_and(|id| barque_store::tables::is_removed(&snapshot, MasterId(id)));
     let mut ops: Vec<Op> =
         snapshot.list(REPORTS, None).map(|record| record.key().clone()).filter(is_removed).map(Op::Delete).collect();
     ops.push(TABLE.put(&store.id().to_string(), report));

@@ -4,11 +4,12 @@ use std::error::Error;
 use std::net::{Ipv6Addr, SocketAddr};
 
 use barque_api::world::World;
-use barque_apiserver::auth::remote::kubeconfig_server;
-use barque_apiserver::auth::token::jwt::Algorithm;
 use barque_config::cluster_settings::{ClusterSettings, held_sections, write_files};
-use barque_config::{ConfigError, MasterConfig, Problem, ServerConfig};
+use barque_config::{ConfigError, MasterConfig, ServerConfig};
+use barque_input::Problem;
 use barque_master::policy_files;
+use barque_pipeline::auth::remote::kubeconfig_server;
+use barque_pipeline::auth::token::jwt::Algorithm;
 use barque_publish::dns_update::DnsClient;
 use serde_json::Value;
 

@@ -31,23 +31,19 @@ pub use admission::{
     TolerationsConfig,
 };
 pub use autoscaling::AutoscalingConfig;
-pub use barque_input::{Problem, from_value};
-#[cfg(feature = "machine")]
-pub use barque_node::NodeConfig;
 #[cfg(feature = "machine")]
 pub use barque_settings::check_vip_segment;
 pub use barque_settings::duties::switched_off;
 pub use barque_settings::extensions::AgentExtensions;
-pub use barque_settings::generations;
-pub use barque_settings::{AcmeConfig, AddressHookConfig, DnsUpdateConfig, PublishConfig};
 pub use barque_settings::{
-    AddressRange, AdvertisedError, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, AuthorizationWebhookConfig,
-    BackupConfig, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig, FrontProxyConfig,
-    IngressConfig, InvalidAddressRange, LoadBalancersConfig, LogConfig, MemberConfig, OidcConfig, PodNetworkBackend,
-    PodNetworksConfig, PoolConfig, RequestHeaderConfig, ReviewVersion, ServiceAccountsConfig, ServicesConfig, Source,
-    StorageConfig, TimingsConfig, TlsConfig, TokenWebhookConfig, TracingConfig, advertised, document, duties, source,
+    AcmeConfig, AddressHookConfig, AddressRange, AdvertisedError, ApiConfig, AuditConfig, AuthConfig,
+    AuthorizationConfig, AuthorizationWebhookConfig, BackupConfig, ClusterConfig, ConfigError, Defaults,
+    DnsUpdateConfig, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig, InvalidAddressRange,
+    InvalidNfsExport, LoadBalancersConfig, LogConfig, MemberConfig, NfsExport, OidcConfig, PodNetworkBackend,
+    PodNetworksConfig, PoolConfig, PublishConfig, RequestHeaderConfig, ReviewVersion, S3Config, ServiceAccountsConfig,
+    ServicesConfig, Source, StorageConfig, TimingsConfig, TlsConfig, TokenWebhookConfig, TracingConfig,
+    VolumeBackupsConfig, VolumesConfig, WireGuardConfig, advertised, document, duties, generations, source,
 };
-pub use barque_settings::{InvalidNfsExport, NfsExport, S3Config, VolumeBackupsConfig, VolumesConfig, WireGuardConfig};
 pub use ceph::CephConfig;
 #[cfg(feature = "machine")]
 pub use compat::agent::AgentConfig;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
-pub use barque_model::clock::{SKEW, age, is_future, pause_left, since, until};
+use barque_model::clock::{is_future, until};
 use barque_runtime::ReconcileContext;
 use parking_lot::Mutex;
 

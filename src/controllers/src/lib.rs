@@ -68,9 +68,6 @@ mod testing;
 pub use account_tokens::SignToken;
 pub use api_endpoints::LiveMasters;
 pub use autoscaler::{AutoscalerOptions, OutsideMetrics};
-pub use barque_settings::{
-    IndivisibleNetwork, IngressAddon, NodeIpamOptions, PodNetwork, TRAEFIK_IMAGE, TraefikOptions,
-};
 pub use certificates::{CertificateAuthority, Signed};
 pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty, ingress_duty_with};
 pub use ingress::{IngressController, IngressDuty, IngressFeatures, answers_challenges, undone_edit};

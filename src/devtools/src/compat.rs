@@ -1,6 +1,8 @@
 //! Released ways to run a drill, as adapters to [`execute`].
 
-use crate::drill::{DrillArgs, DrillError, ExtendedDrillArgs, execute};
+use barque_drill::{DrillArgs, DrillError, ExtendedDrillArgs};
+
+use crate::drill::execute;
 
 /// As [`execute`], with only the faults of 0.3.0.
 pub async fn run(args: DrillArgs) -> Result<(), DrillError> {

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use barque_admin::paths::{MASTER_DIR, NODE_DIR};
 use barque_network::addresses::{can_be_external, is_private};
 use barque_process::files;
 
 use crate::detect;
 use crate::error::Error;
-use crate::installed::{Installed, MASTER_DIR, NODE_DIR};
+use crate::installed::Installed;
 use crate::master::Identity;
 
 /// What the user says about how a machine is reached, besides its address.
@@ -121,7 +122,7 @@ pub(crate) fn add_name(identity: &mut Identity, address: IpAddr) {
 
 #[cfg(test)]
 mod tests {
-    use barque_agent::Options;
+    use barque_node::options::Options;
 
     use super::*;
 

@@ -33,7 +33,7 @@ pub fn as_admin(config: &ServerConfig, url: &str) -> Result<Option<Remote>, Erro
 }
 
 /// A client with the node's identity.
-pub fn as_node(node: &barque_agent::Options, url: &str) -> Result<Remote, Error> {
+pub fn as_node(node: &barque_node::options::Options, url: &str) -> Result<Remote, Error> {
     connect(&node.tls.ca, &CertificatePaths { certificate: node.tls.cert.clone(), key: node.tls.key.clone() }, url)
 }
 

@@ -2,7 +2,7 @@
 
 use barque_admin::remote::RemoteArgs;
 use barque_config::ServerConfig;
-use barque_server::volume_backups::RestorePlan;
+use barque_volume_backups::RestorePlan;
 
 use crate::error::Error;
 use crate::install::{Request, install};

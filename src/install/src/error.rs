@@ -112,7 +112,7 @@ pub enum Error {
     #[error("{location} holds backups of two copies of the cluster that ran at once: name an object, such as {newest}")]
     SeveralCopies { location: String, newest: String },
     #[error("the backup's settings cannot be used on this machine")]
-    BackupSettings(#[source] barque_config::Problem),
+    BackupSettings(#[source] barque_input::Problem),
     #[error(
         "the old master {name} still runs at {address}, and a restore would make a second cluster: \
          stop it, or keep its data with `barque recover --config FILE`"
@@ -158,7 +158,7 @@ pub enum Error {
     #[error(transparent)]
     Config(#[from] barque_config::ConfigError),
     #[error(transparent)]
-    Server(#[from] barque_server::ServerError),
+    Server(#[from] barque_master::error::ServerError),
     #[error(transparent)]
     Data(#[from] barque_raft::recovery::RecoveryError),
     #[error(transparent)]
@@ -166,7 +166,7 @@ pub enum Error {
     #[error(transparent)]
     Remote(#[from] barque_admin::remote::RemoteError),
     #[error(transparent)]
-    Agent(#[from] barque_agent::AgentError),
+    Agent(#[from] barque_settings::AgentError),
     #[error("cannot remove the Pod network")]
     Network(#[from] barque_network::NetworkError),
 }

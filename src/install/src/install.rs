@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use barque_admin::join::ClusterNetworks;
 use barque_admin::messages::{Entrant, TokenRequest};
+use barque_admin::paths::{MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use barque_admin::remote::Remote;
 use barque_admin::routes::{CreateToken, DeleteToken};
 use barque_config::ServerConfig;
+use barque_model::member::MemberRole;
 use barque_process::errors::chain;
 use barque_process::{errln, out, outln};
-use barque_raft::MemberRole;
 
 use crate::addresses::Reach;
 pub use crate::compat::{run_restore, run_restore_with_plan};
 use crate::config_file::Detail;
-use crate::doctor::Preflight as _;
 use crate::doctor::network::PodNetwork;
 use crate::doctor::ports::Joiner;
-use crate::doctor::{self, Target};
+use crate::doctor::{self, Preflight as _, Target};
 use crate::error::Error;
-use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
+use crate::installed::Installed;
 use crate::invitation::Invitation;
 use crate::restore::{self, Restore};
 use crate::{api, detect, master, needrestart, node, ready, relocate, systemd};
@@ -308,7 +308,7 @@ async fn set_up_master(
 }
 
 fn local_admin(config: &ServerConfig) -> Result<Option<Remote>, Error> {
-    barque_server::announce::client_url(config).map_or(Ok(None), |url| api::as_admin(config, &url))
+    barque_master::announce::client_url(config).map_or(Ok(None), |url| api::as_admin(config, &url))
 }
 
 async fn start_master(
@@ -338,9 +338,9 @@ async fn start_master(
 async fn set_up_node(
     request: &Request,
     identity: master::Identity,
-    existing: Option<barque_agent::Options>,
+    existing: Option<barque_node::options::Options>,
     admin: Option<&Remote>,
-) -> Result<barque_agent::Options, Error> {
+) -> Result<barque_node::options::Options, Error> {
     let spec = node::Spec {
         pin_address: request.address.is_some() || identity.address != barque_agent::node::own_address(&[]).to_string(),
         identity,

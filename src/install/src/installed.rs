@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use barque_config::{NodeConfig, ServerConfig};
+use barque_admin::paths::{MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
+use barque_config::ServerConfig;
+use barque_node::NodeConfig;
 use barque_process::files;
 
 use crate::detect;
 use crate::error::Error;
-
-pub use barque_admin::paths::{MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
 pub(crate) const API_PORT: u16 = 6443;
 
 /// The roles that this machine is configured for.
@@ -17,7 +17,7 @@ pub struct Installed {
     pub(crate) master_dir: Option<PathBuf>,
     pub(crate) master: Option<ServerConfig>,
     pub(crate) node_dir: Option<PathBuf>,
-    pub(crate) node: Option<barque_agent::Options>,
+    pub(crate) node: Option<barque_node::options::Options>,
 }
 
 impl Installed {
@@ -68,7 +68,7 @@ impl Installed {
     /// The cluster ports (`host:port`) of the masters that this machine's files name.
     pub(crate) fn known_masters(&self) -> Vec<String> {
         match (&self.node, &self.master) {
-            (Some(node), _) => barque_agent::session::masters::last_known(node),
+            (Some(node), _) => barque_node::masters::last_known(node),
             (None, master) => master.iter().flat_map(|it| &it.members).map(|it| it.address.clone()).collect(),
         }
     }
@@ -77,8 +77,8 @@ impl Installed {
     pub(crate) fn api_urls(&self) -> Vec<String> {
         let port = self.master.as_ref().map_or(API_PORT, |it| it.api.listen.port());
         let url = |address: String| Some(format!("https://{}:{port}", address.rsplit_once(':')?.0));
-        let master = self.master.as_ref().filter(|it| it.role() != barque_raft::MemberRole::Witness);
-        let own = master.and_then(barque_server::announce::client_url);
+        let master = self.master.as_ref().filter(|it| it.role() != barque_model::member::MemberRole::Witness);
+        let own = master.and_then(barque_master::announce::client_url);
         let others = self.known_masters().into_iter().filter_map(url).filter(|url| Some(url) != own.as_ref());
         own.clone().into_iter().chain(others).collect()
     }

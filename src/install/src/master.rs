@@ -7,21 +7,24 @@ use barque_admin::bootstrap::{connect, unreadable};
 use barque_admin::join::{Asked, ClusterNetworks};
 use barque_admin::kubeconfig::{self, Endpoint};
 use barque_admin::messages::Joining;
+use barque_admin::paths::{MASTER_CONFIG, MASTER_DATA, MASTER_DIR};
 use barque_admin::routes::Join;
 use barque_api::world::World;
 use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::generations::{self, Feature};
 use barque_config::{ApiConfig, ClusterConfig, FrontProxyConfig, MasterConfig, ServerConfig, TlsConfig};
+use barque_master::replica;
+use barque_model::member::MemberRole;
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::{errln, files};
-use barque_raft::{Member, MemberRole, recovery};
-use barque_server::replica;
+use barque_raft::recovery;
+use barque_raft_model::options::Member;
 use barque_store::MasterId;
 
 use crate::config_file::{self, Detail};
 use crate::error::Error;
-use crate::installed::{API_PORT, MASTER_CONFIG, MASTER_DATA, MASTER_DIR};
+use crate::installed::API_PORT;
 use crate::invitation::Invitation;
 
 pub(crate) const ENCRYPTION_KEYS: &str = "encryption.keys";
@@ -143,7 +146,7 @@ pub async fn init(
     let now = World::system().now();
     let authority = Authority::open_or_create(&pki, now)?;
     authority.ensure(&CertificatePaths::new(&pki, "master"), &subject, now)?;
-    files::write_secret(&pki.join(ENCRYPTION_KEYS), barque_raft::KeyRing::new_line().as_bytes())?;
+    files::write_secret(&pki.join(ENCRYPTION_KEYS), barque_raft_model::vault::KeyRing::new_line().as_bytes())?;
     // Whoever has a certificate of this authority may speak for everybody.
     let front_authority = Authority::open_or_create(&pki.join(FRONT_PROXY_AUTHORITY), now)?;
     front_authority.ensure(&CertificatePaths::new(&pki, "front-proxy"), &Subject::front_proxy(), now)?;
@@ -228,7 +231,7 @@ pub async fn join(
     secret(SERVICE_ACCOUNT_KEY, &admitted.service_account_key)?;
     let encryption_keys = match admitted.role {
         // What a witness stores, nobody else ever reads.
-        MemberRole::Witness => Some(barque_raft::KeyRing::new_line()),
+        MemberRole::Witness => Some(barque_raft_model::vault::KeyRing::new_line()),
         _ => admitted.encryption_keys.clone(),
     };
     secret(ENCRYPTION_KEYS, &encryption_keys)?;

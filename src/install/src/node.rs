@@ -8,19 +8,21 @@ use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::join::{NodeAdmitted, NodeAsked};
 use barque_admin::messages::{Joining, NodeAdmission};
 use barque_admin::pace::Pace;
+use barque_admin::paths::NODE_CONFIG;
 use barque_admin::routes::JoinNode;
-use barque_agent::Options;
-use barque_agent::options::{ShutdownOptions, Tls, UpgradesConfig};
+use barque_config::Defaults;
 use barque_config::generations::Feature;
-use barque_config::{Defaults, NodeConfig};
+use barque_eviction::shutdown::ShutdownOptions;
+use barque_node::NodeConfig;
+use barque_node::options::{Options, Tls};
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{errln, files, outln};
+use barque_settings::UpgradesConfig;
 use tokio::time::Instant;
 
 use crate::addresses::{Reach, add_name};
 use crate::config_file::{self, Detail};
 use crate::error::Error;
-use crate::installed::NODE_CONFIG;
 use crate::invitation::Invitation;
 use crate::master::Identity;
 

@@ -7,8 +7,8 @@ use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_agent::node::ZONE;
 use barque_config::ServerConfig;
+use barque_model::member::MemberRole;
 use barque_process::outln;
-use barque_raft::MemberRole;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -65,13 +65,13 @@ pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(),
 }
 
 /// A node takes Pods, according to the first of the masters that responds.
-pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
+pub async fn node(options: &barque_node::options::Options, masters: &[Remote]) -> Result<(), String> {
     node_at(options, masters, None, None).await
 }
 
 /// As [`node`], and its Node reports `address` and `zone`.
 pub async fn node_at(
-    options: &barque_agent::Options,
+    options: &barque_node::options::Options,
     masters: &[Remote],
     address: Option<IpAddr>,
     zone: Option<&str>,

@@ -213,8 +213,8 @@ mod tests {
             filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap())
         };
         assert!(logs("warn,barque_apiserver=info", "barque_pipeline::pipeline::execute"));
-        assert!(logs("warn,barque_apiserver::auth=info", "barque_pipeline::auth::webhook"));
-        assert!(!logs("warn,barque_apiserver::auth=info", "barque_pipeline::audit"));
+        assert!(logs("warn,barque_pipeline::auth=info", "barque_pipeline::auth::webhook"));
+        assert!(!logs("warn,barque_pipeline::auth=info", "barque_pipeline::audit"));
         assert!(!logs("barque_pipeline=warn,barque_apiserver=info", "barque_pipeline::audit"));
     }
 

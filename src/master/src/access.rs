@@ -5,24 +5,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::auth::node::NodeAuthorizer;
-use barque_apiserver::auth::remote::Server;
-use barque_apiserver::auth::structured::{Anonymous, AuthenticationConfiguration, AuthorizerConfiguration, Issuer};
-use barque_apiserver::auth::token::bootstrap::BootstrapTokens;
-use barque_apiserver::auth::token::jwt::{Algorithm, KeyError, PublicKey, SigningKey};
-use barque_apiserver::auth::token::oidc::{OidcAuthenticator, OidcOptions};
-use barque_apiserver::auth::token::service_account::{
-    ServiceAccountAuthenticator, ServiceAccountOptions, ServiceAccountTokens,
-};
-use barque_apiserver::auth::token::{Issuers, TokenAuthenticator};
-use barque_apiserver::auth::webhook::{WebhookAuthorizer, WebhookOptions, WebhookTokens};
-use barque_apiserver::auth::{AlwaysAllow, Attributes, Authorizer, Decision, Privileged, TokenFile};
-use barque_apiserver::{Authenticator, Pipeline, User};
 use barque_config::webhook::{WebhookError, kubeconfig};
 use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig, Source};
+use barque_model::member::MemberRole;
+use barque_pipeline::auth::node::NodeAuthorizer;
+use barque_pipeline::auth::remote::Server;
+use barque_pipeline::auth::structured::{Anonymous, AuthenticationConfiguration, AuthorizerConfiguration, Issuer};
+use barque_pipeline::auth::token::bootstrap::BootstrapTokens;
+use barque_pipeline::auth::token::jwt::{Algorithm, KeyError, PublicKey, SigningKey};
+use barque_pipeline::auth::token::oidc::{OidcAuthenticator, OidcOptions};
+use barque_pipeline::auth::token::service_account::{
+    ServiceAccountAuthenticator, ServiceAccountOptions, ServiceAccountTokens,
+};
+use barque_pipeline::auth::token::{Issuers, TokenAuthenticator};
+use barque_pipeline::auth::webhook::{WebhookAuthorizer, WebhookOptions, WebhookTokens};
+use barque_pipeline::auth::{
+    AlwaysAllow, Attributes, Authenticator, Authorizer, Decision, Privileged, TokenFile, User,
+};
+use barque_pipeline::pipeline::Pipeline;
 use barque_pki::SERVICE_ACCOUNT_KEY;
 use barque_process::files::{self, FileError};
-use barque_raft::{MemberRole, RaftStore, is_removed};
+use barque_raft::RaftStore;
+use barque_store::tables::is_removed;
 use barque_store::{MasterId, Snapshot};
 use tracing::warn;
 
@@ -140,7 +144,7 @@ struct Membership(RaftStore);
 
 impl Authorizer for Membership {
     fn authorize(&self, user: &User, _: &Attributes, snapshot: &Snapshot) -> Decision {
-        let id = user.name.strip_prefix(barque_raft::MASTER_PREFIX).and_then(|id| id.parse().ok());
+        let id = user.name.strip_prefix(barque_raft_model::tls::MASTER_PREFIX).and_then(|id| id.parse().ok());
         let Some(id) = id.map(MasterId) else { return Decision::NoOpinion(String::new()) };
         if is_removed(snapshot, id) {
             return Decision::Deny(format!("master {id} was removed from the cluster"));

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::{MasterIdentity, Pipeline};
 use barque_config::ServerConfig;
+use barque_pipeline::pipeline::{MasterIdentity, Pipeline};
 use barque_pki::CertificatePaths;
 use barque_process::files;
 use barque_proto::v1::DescribeRequest;

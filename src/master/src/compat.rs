@@ -1,6 +1,7 @@
 //! Released functions that take [`Extensions`], as adapters.
 
-use barque_config::{ConfigError, Extensions, Problem};
+use barque_config::{ConfigError, Extensions};
+use barque_input::Problem;
 use barque_notify::Receivers;
 
 use crate::ceph::Ceph;

@@ -28,7 +28,7 @@ pub enum ServerError {
     Tls(#[from] tls::TlsError),
     /// TLS among masters.
     #[error(transparent)]
-    PeerTls(#[from] barque_raft::TlsError),
+    PeerTls(#[from] barque_raft_model::tls::TlsError),
     /// It cannot be said which cluster this is.
     #[error(transparent)]
     Trust(#[from] trust::TrustError),
@@ -57,11 +57,11 @@ pub enum ServerError {
         path: std::path::PathBuf,
         /// Why.
         #[source]
-        source: barque_raft::KeyRingError,
+        source: barque_raft_model::vault::KeyRingError,
     },
     /// The audit policy cannot be used.
     #[error("audit policy")]
-    AuditPolicy(#[from] barque_apiserver::audit::PolicyError),
+    AuditPolicy(#[from] barque_pipeline::audit::PolicyError),
     /// The audit log cannot be opened.
     #[error("cannot open the audit log {}", path.display())]
     AuditLog {

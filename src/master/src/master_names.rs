@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_config::{ConfigError, ServerConfig};
+use barque_model::member::MemberRole;
 use barque_pki::{Authority, CertificatePaths, LOOPBACK_NAMES, Subject, inspect};
-use barque_process::tick;
-use barque_process::{errors, files};
-use barque_raft::{MemberRole, RaftStore, feature_level, is_removed};
-use barque_store::tables::{DecodeError, Table, registry};
+use barque_process::{errors, files, tick};
+use barque_raft::{RaftStore, feature_level};
+use barque_store::tables::{DecodeError, Table, is_removed, registry};
 use barque_store::{MasterId, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;

@@ -3,7 +3,7 @@
 use barque_pki::MASTER_SERVER_NAME;
 use barque_pki::certificates::Certificates;
 use barque_pki::tls::{TlsError, member_verifier};
-use barque_raft::Member;
+use barque_raft_model::options::Member;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 /// An endpoint that presents this master's current certificate, and accepts only `member`.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::outbound::{PodDialer, PodPort};
 use barque_apiserver::{
-    ExecRequest, FromContainer, FromPort, FromProcess, LogRequest, NodeProxy, PortRequest, ToContainer, ToProcess,
+    ExecRequest, FromContainer, FromProcess, LogRequest, NodeProxy, PortRequest, ToContainer, ToProcess,
 };
+use barque_pipeline::outbound::{FromPort, PodDialer, PodPort};
 use barque_pki::certificates::Certificates;
 use barque_process::errors::chain;
 use barque_proto::v1::agent_streams_client::AgentStreamsClient;
@@ -29,8 +29,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyExt as _, Limited};
 use hyper_util::rt::TokioIo;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;

@@ -4,16 +4,17 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-use barque_apiserver::audit::{Policy, PolicyError};
-use barque_apiserver::auth::structured::{AuthenticationConfiguration, AuthorizationConfiguration};
-use barque_apiserver::auth::{TokenFile, TokenFileError};
 use barque_config::source::warn;
 use barque_config::{
-    CephConfig, ConfigError, MasterConfig, NotificationsConfig, Problem, ServerConfig, Source, scheduler, webhook,
+    CephConfig, ConfigError, MasterConfig, NotificationsConfig, ServerConfig, Source, scheduler, webhook,
 };
+use barque_input::Problem;
 use barque_notify::{Receivers, ReceiversError};
+use barque_pipeline::audit::{Policy, PolicyError};
+use barque_pipeline::auth::structured::{AuthenticationConfiguration, AuthorizationConfiguration};
+use barque_pipeline::auth::{TokenFile, TokenFileError};
 use barque_process::{errors, files};
-use barque_raft::KeyRing;
+use barque_raft_model::vault::KeyRing;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 

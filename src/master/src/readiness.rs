@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_apiserver::HealthCheck;
-use barque_apiserver::pipeline::QuorumMonitor;
+use barque_pipeline::pipeline::QuorumMonitor;
 use barque_process::tick;
 use barque_store::Store;
 use parking_lot::Mutex;

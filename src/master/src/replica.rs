@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use barque_config::ServerConfig;
+use barque_model::member::MemberRole;
 use barque_pki::{inspect, trust};
 use barque_process::{errors, files};
-use barque_raft::{
-    Bounds, KeyRing, Member, MemberRole, MembershipError, OpenError, PeerTls, RaftStore, Stage, Timings, Vault,
-    recovery,
-};
+use barque_raft::{Bounds, MembershipError, OpenError, RaftStore, Stage, Timings, recovery};
+use barque_raft_model::options::Member;
+use barque_raft_model::tls::PeerTls;
+use barque_raft_model::vault::{KeyRing, Vault};
 use barque_store::MasterId;
 use tracing::{error, info};
 
-use crate::announce;
 use crate::error::ServerError;
-use crate::memory;
+use crate::{announce, memory};
 
 /// Opens the replica. One that is damaged says so, serves nothing, and is built
 /// anew from its peers; it never guesses. One that has diverged is left to the operator.
@@ -96,7 +96,7 @@ pub fn replica_options(config: &ServerConfig) -> Result<barque_raft::Options, Se
 /// peers to say.
 pub fn check_certificate(config: &ServerConfig, certificate: &str) -> Result<(), ServerError> {
     let chain = inspect::certificates(certificate);
-    match barque_raft::master_of(Some(chain.as_slice())) {
+    match barque_raft_model::tls::master_of(Some(chain.as_slice())) {
         Ok(found) if found.0 != config.id => Err(ServerError::OtherMaster {
             path: config.tls.certificate.clone(),
             found,

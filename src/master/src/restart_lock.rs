@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_raft::{MemberRole, MemberStatus, RaftStore, Survey, majority};
+use barque_model::member::MemberRole;
+use barque_raft::{MemberStatus, RaftStore, Survey};
+use barque_raft_model::majority;
 use barque_store::tables::{DecodeError, MEMBERS, Stage, Table, registry};
 use barque_store::{MasterId, Revision, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
@@ -202,7 +204,7 @@ mod tests {
 
     fn survey(voters: u64) -> Survey {
         let ids = || (1..=voters).map(MasterId);
-        let member = |id| barque_raft::Member { id, name: format!("m{id}"), ..Default::default() };
+        let member = |id| barque_raft_model::options::Member { id, name: format!("m{id}"), ..Default::default() };
         let members = ids().map(|id| MemberStatus { member: member(id), voter: true, connected: true, lag: None });
         let described =
             ids().map(|id| (id, barque_raft::Description { reaches: ids().collect(), ..Default::default() }));
@@ -232,7 +234,8 @@ mod tests {
     #[test]
     fn two_voters_do_not_restart_in_the_middle_of_a_replacement() {
         let member = |id: u64, voter| {
-            let member = barque_raft::Member { id: MasterId(id), name: format!("m{id}"), ..Default::default() };
+            let member =
+                barque_raft_model::options::Member { id: MasterId(id), name: format!("m{id}"), ..Default::default() };
             MemberStatus { member, voter, connected: true, lag: None }
         };
         let obstacle = |members: &[MemberStatus], stage, requested_at: u64| {

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_network::records::Settings;
+use barque_model::member::MemberRole;
+use barque_model::pod_network::Settings;
 use barque_process::tick;
-use barque_raft::{Epoch, MemberRole, RaftStore};
+use barque_raft::RaftStore;
+use barque_raft_model::epoch::Epoch;
 use barque_runtime::Client;
 use barque_sessions::{Masters, SessionOptions, SessionServer};
 use barque_store::Store;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use barque_model::k8s_openapi::api::core::v1::Service;
-pub use barque_model::load_balancer::{CONDITION, Holder, VIRTUAL_IP, condition};
+use barque_model::load_balancer::condition;
 
 use crate::records::Protocol;
 

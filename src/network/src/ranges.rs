@@ -1,6 +1,5 @@
 //! Checks of address ranges against the networks of this machine.
 
-pub use barque_model::networks::overlap;
 use ipnet::IpNet;
 
 use crate::NetworkError;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use barque_model::load_balancer::CONDITION;
+use barque_model::pod_network::Backend;
 use barque_model::typed;
 use ipnet::IpNet;
 use rand::rngs::StdRng;
@@ -11,11 +13,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::attachments::{Attachment, Attachments, HostPort};
-use crate::balancer::{CONDITION, NODE_ADDRESSES, node_addresses_message};
+use crate::balancer::{NODE_ADDRESSES, node_addresses_message};
 use crate::cni::CniOptions;
 use crate::kernel::nft;
 use crate::policy::PodFacts;
-use crate::records::{Backend, Protocol};
+use crate::records::Protocol;
 use crate::rules::{Fragment, Owner, Ruleset, Site, access, base, identifier, listing, pods, proxies, services};
 use crate::services::{Offer, Services};
 use crate::topology::{Host, Interface, Mesh, PeerRoute, Plan, Tag, Topology};

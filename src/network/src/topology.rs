@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use barque_model::networks::overlap;
+use barque_model::pod_network::{Backend, Settings};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::NetworkError;
-use crate::ranges::overlap;
-use crate::records::{Backend, Peer, Settings, digest};
+use crate::records::{Peer, digest};
 
 /// Name prefixes of the host's end of Pod interfaces, and of tunnel devices.
 pub(crate) const POD_PREFIX: &str = "bqp";

@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use barque_eviction::images::ImageGcOptions;
+use barque_eviction::shutdown::ShutdownOptions;
+use barque_eviction::thresholds::EvictionOptions;
 use barque_input::{Problem, from_value};
+use barque_network::external::ExternalTraffic;
 use barque_settings::{AgentError, ConfigError, Defaults, LogConfig, Source, UpgradesConfig, check_provider_id};
+use barque_watchdog::FencingOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::options::{
-    EvictionOptions, ExternalTraffic, FencingOptions, ImageGcOptions, Options, RuntimeOptions, ShutdownOptions, Tls,
-};
+use crate::options::{Options, RuntimeOptions, Tls};
 
 /// An agent's configuration (`barque agent --config FILE`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]

@@ -6,17 +6,15 @@ use std::path::PathBuf;
 
 use barque_api::quantity::Quantity;
 use barque_api::sysctls::namespace;
-pub use barque_eviction::images::ImageGcOptions;
-pub use barque_eviction::shutdown::ShutdownOptions;
-pub use barque_eviction::thresholds::EvictionOptions;
-pub use barque_images::ImageOptions;
+use barque_eviction::images::ImageGcOptions;
+use barque_eviction::shutdown::ShutdownOptions;
+use barque_eviction::thresholds::EvictionOptions;
+use barque_images::ImageOptions;
 use barque_network::addresses::can_be_external;
-pub use barque_network::external::ExternalTraffic;
-pub use barque_settings::UpgradesConfig;
+use barque_network::external::ExternalTraffic;
 use barque_settings::generations::Feature;
-use barque_settings::{AgentError, Defaults};
-use barque_watchdog::Policy;
-pub use barque_watchdog::{FencingOptions, Watchdog};
+use barque_settings::{AgentError, Defaults, UpgradesConfig};
+use barque_watchdog::{FencingOptions, Policy};
 use serde::{Deserialize, Serialize};
 
 /// The default of [`Options::sessions_per_connection`].

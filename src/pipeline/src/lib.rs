@@ -11,6 +11,10 @@
 //! Deciding is synchronous and works on an immutable snapshot; only the shell
 //! around it awaits the store.
 
+// For the test helpers that `barque-apiserver` includes too.
+#[cfg(test)]
+extern crate self as barque_pipeline;
+
 pub mod admission;
 pub mod audit;
 pub mod auth;
@@ -28,13 +32,10 @@ mod released;
 mod testing;
 
 pub use auth::{Authenticator, Authorizer, User};
-pub use barque_api::patch::PatchType as PatchKind;
-pub use barque_outbound::gather;
 pub use options::PipelineOptions;
-pub use pipeline::history;
 pub use pipeline::{
     ApiService, Consistency, Converter, DeleteOptions, Door, FieldValidation, MasterIdentity, Measurements, Patch,
-    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, is_stale_term, reconcile_rbac,
+    Pipeline, PipelineClient, Propagation, RequestContext, Target, Written, history, is_stale_term, reconcile_rbac,
 };
 
 /// The requests that a master works on at once, unless its configuration says otherwise.

@@ -9,11 +9,9 @@ use std::time::Duration;
 
 use barque_model::k8s_openapi::jiff::Timestamp;
 use barque_model::world::World;
-use barque_pipeline::auth::front_proxy::FrontProxy;
-use barque_pipeline::outbound::{ClientIdentity, SharedIdentity};
-use barque_process::errors;
+use barque_outbound::{ClientIdentity, SharedIdentity};
 use barque_process::files::{self, FileError};
-use barque_process::tick;
+use barque_process::{errors, tick};
 use barque_raft_model::tls::PeerTls;
 use barque_settings::{CertificateSettings, TlsConfig};
 use barque_tls::ServerTls;
@@ -22,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::authority::{Authority, CertificatePaths};
+use crate::front_proxy::FrontProxy;
 use crate::inspect::{self, Inspected};
 use crate::profile::{is_outdated, missing_in_ca};
 use crate::stamps::Stamps;

@@ -5,6 +5,7 @@ mod asked;
 mod authority;
 pub mod certificates;
 mod encoding;
+pub mod front_proxy;
 pub mod inspect;
 mod profile;
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_pipeline::auth::front_proxy::{FrontProxy, FrontProxyOptions};
 use barque_process::files::{self, FileError};
 use barque_raft_model::tls::master_of;
 use barque_settings::{CertificateSettings, TlsConfig};
@@ -19,6 +18,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 
 use crate::authority::{CertificatePaths, MASTER_SERVER_NAME};
+use crate::front_proxy::{FrontProxy, FrontProxyOptions};
 
 /// Authority, certificate and key, as PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use barque_raft::{MemberRole, MemberStatus};
+use barque_model::member::MemberRole;
+use barque_raft::MemberStatus;
 use barque_store::MasterId;
 use tokio::time::Instant;
 
@@ -38,7 +39,7 @@ impl Masters {
 
 #[cfg(test)]
 mod tests {
-    use barque_raft::Member;
+    use barque_raft_model::options::Member;
 
     use super::*;
 

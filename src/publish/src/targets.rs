@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
 use barque_api::node_health::Verdict;
 use barque_api::{Object, names};
-use barque_master::master_names;
-use barque_master::vip;
+use barque_master::{master_names, vip};
+use barque_model::load_balancer::Holder;
 use barque_network::addresses::NodeAddresses;
-use barque_network::balancer::Holder;
 use barque_store::tables::DecodeError;
 use barque_store::{MasterId, Record, Snapshot};
 use serde_json::Value;
@@ -221,7 +220,7 @@ impl Nodes {
 
 #[cfg(test)]
 mod tests {
-    use barque_network::balancer::{CONDITION, VIRTUAL_IP};
+    use barque_model::load_balancer::{CONDITION, VIRTUAL_IP};
     use barque_store::{Draft, Key, Op};
     use serde_json::json;
 

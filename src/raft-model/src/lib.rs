@@ -1,5 +1,5 @@
 //! What a Raft group shares with programs that run none: the format of its backups, encryption at rest, epochs, and
-//! the identity of its members. It needs neither openraft nor RocksDB. `barque-raft` re-exports all of it.
+//! the identity of its members. It needs neither openraft nor RocksDB.
 
 pub mod backup;
 pub mod envelope;

@@ -3,9 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use barque_raft_model::envelope;
+use barque_raft_model::envelope::EnvelopeError;
 use barque_store::codec::CodecError;
 
-use crate::envelope::{self, EnvelopeError};
 use crate::features::TooNew;
 
 /// What RocksDB reports about files that have passed their checksums.
@@ -120,7 +121,7 @@ pub enum OpenError {
     Options(String),
     /// TLS material cannot be used.
     #[error("TLS cannot be set up")]
-    Tls(#[from] crate::peers::tls::TlsError),
+    Tls(#[from] barque_raft_model::tls::TlsError),
     /// Raft did not start.
     #[error("raft did not start: {0}")]
     Raft(String),

@@ -26,8 +26,6 @@ use tracing::info;
 
 use crate::store::Core;
 
-pub use barque_raft_model::FEATURE_LEVEL;
-
 /// The level of a new group.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 /// From this level on large log entries are compressed.

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use barque_faults::Bug;
+use barque_raft_model::FEATURE_LEVEL;
+use barque_raft_model::options::{Member, Placement};
+use barque_raft_model::vault::Vault;
 use barque_store::{Limits, MasterId};
 
 use crate::error::OpenError;
-use crate::features::{FEATURE_LEVEL, FIRST_LEVEL};
+use crate::features::FIRST_LEVEL;
 use crate::peers::wire::Wiring;
-use crate::vault::Vault;
-
-pub use barque_raft_model::options::{Member, Placement};
 
 /// Options of [`crate::RaftStore::open`].
 #[derive(Clone)]

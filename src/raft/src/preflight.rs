@@ -68,12 +68,13 @@ fn decodable<T>(result: Result<T, OpenError>) -> Result<Option<T>, OpenError> {
 
 #[cfg(test)]
 mod tests {
+    use barque_raft_model::envelope::seal;
+    use barque_raft_model::vault::Vault;
+
     use super::*;
-    use crate::envelope::seal;
     use crate::format::Format;
     use crate::log::db::{COMMITTED_KEY, Purpose};
     use crate::types::LogId;
-    use crate::vault::Vault;
 
     #[test]
     fn a_scan_is_reused_only_if_nothing_was_written_since() {

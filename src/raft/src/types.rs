@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-pub use barque_model::member::MemberRole;
+use barque_model::member::MemberRole;
 use barque_raft_model::options::Member;
 use barque_store::codec::{self, CodecError};
 use barque_store::{MasterId, Op, Txn, TxnOutcome};

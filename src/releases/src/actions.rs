@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use barque_api::StatusError;
-use barque_apiserver::pipeline::releases::{self, Phase, RELEASES, Release, WORKLOADS, stuck_pods};
+use barque_pipeline::pipeline::releases;
+use barque_pipeline::pipeline::releases::{Phase, RELEASES, Release, WORKLOADS, stuck_pods};
 use barque_runtime::{DeleteOptions, DutyContext, EventNote, EventSource, EventType, Write, WriteKind, record_event};
 use barque_store::tables::DecodeError;
 use barque_store::{Record, Revision, Snapshot};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use barque_api::Object;
-use barque_apiserver::pipeline::releases::{Changed, has_health};
+use barque_pipeline::pipeline::releases::{Changed, has_health};
 use barque_store::{Draft, Key, Op, Snapshot};
 
 /// The first change of each object that routes or receives traffic.

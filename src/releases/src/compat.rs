@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use barque_apiserver::Pipeline;
+use barque_pipeline::pipeline::Pipeline;
 use barque_runtime::Duty;
 
 use crate::Releases;

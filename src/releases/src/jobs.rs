@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_apiserver::pipeline::releases::{RELEASES, replaced_jobs};
+use barque_pipeline::pipeline::releases::{RELEASES, replaced_jobs};
 use barque_runtime::{
     DeleteOptions, Duty, DutyContext, EventSource, Loop, LoopError, Pass, Propagation, Write, WriteKind, drive,
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::node_health::{self, FaultKind};
-use barque_apiserver::pipeline::releases::{Health, Policy};
+use barque_pipeline::pipeline::releases::{Health, Policy};
 use barque_store::Snapshot;
 use tokio::time::Instant;
 

@@ -16,13 +16,13 @@ mod workloads;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actions::NAME;
 use async_trait::async_trait;
-use barque_apiserver::pipeline::releases::{self, Phase, RELEASES, UNWATCHED};
-use barque_apiserver::{NodeProxy, Pipeline};
+use barque_apiserver::NodeProxy;
+use barque_pipeline::pipeline::releases::{Phase, RELEASES, UNWATCHED};
+use barque_pipeline::pipeline::{Pipeline, releases};
 use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 use barque_store::{Op, Snapshot, Term};
-
-use actions::NAME;
 pub use compat::duty;
 pub use jobs::replaced_jobs_duty;
 use revisions::Revisions;

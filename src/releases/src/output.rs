@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use barque_api::failure_output::FailureOutput;
-use barque_apiserver::pipeline::releases::health::Suspect;
 use barque_apiserver::{LogRequest, NodeProxy};
+use barque_pipeline::pipeline::releases::health::Suspect;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::timeout;

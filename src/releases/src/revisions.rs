@@ -8,11 +8,13 @@ use std::time::Duration;
 use barque_api::failure_output::FailureOutput;
 use barque_api::manifest::RevisionDetails;
 use barque_api::{Object, StatusError};
-use barque_apiserver::pipeline::releases::health::{Unserved, stale_configuration, suspect};
-use barque_apiserver::pipeline::releases::{
-    self, Changed, Health, Member, Phase, RELEASES, Release, Undo, has_health, health,
+use barque_apiserver::NodeProxy;
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::releases::health::{Unserved, stale_configuration, suspect};
+use barque_pipeline::pipeline::releases::{
+    Changed, Health, Member, Phase, RELEASES, Release, Undo, has_health, health,
 };
-use barque_apiserver::{NodeProxy, Pipeline, RequestContext, User, is_stale_term};
+use barque_pipeline::pipeline::{Pipeline, RequestContext, is_stale_term, releases};
 use barque_runtime::{DutyContext, Loop, LoopError, Pass};
 use barque_store::tables::DecodeError;
 use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError, View};

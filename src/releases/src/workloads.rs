@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::{Object, cron, hex};
-use barque_apiserver::Pipeline;
-use barque_apiserver::pipeline::releases::{Policy, Release, health, previous_template};
+use barque_pipeline::pipeline::Pipeline;
+use barque_pipeline::pipeline::releases::{Policy, Release, health, previous_template};
 use barque_runtime::{DutyContext, Index, Loop, LoopError, Pass};
 use barque_store::tables::{Table, registry};
 use barque_store::{Op, Record, Revision, Snapshot};

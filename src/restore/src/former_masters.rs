@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_pki::tls::member_verifier;
-use barque_raft::Member;
+use barque_raft_model::options::Member;
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Op, Snapshot};
 use futures::future::join_all;

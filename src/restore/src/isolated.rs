@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_apiserver::{Api, Pipeline, PipelineOptions, serve};
+use barque_apiserver::{Api, serve};
 use barque_config::{AuthConfig, ServerConfig};
-use barque_master::access;
 use barque_master::error::ServerError;
-use barque_master::replica;
+use barque_master::{access, replica};
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::Pipeline;
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_store::Store;

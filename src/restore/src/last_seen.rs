@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use barque_api::world::World;
 use barque_backup::stored_keys;
 use barque_cluster_settings::versions;
+use barque_raft::Options;
 use barque_raft::recovery::{self, RecoveryError};
-use barque_raft::{Member, Options};
+use barque_raft_model::options::Member;
 use barque_revocation::records::RevokedNode;
 use barque_store::tables::registry::{
     self, JOINED_NODES, MEMBERS, RECOVERY_KEYS, REVOKED_KEYS, REVOKED_NODES, SETTINGS,

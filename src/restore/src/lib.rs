@@ -10,7 +10,6 @@ mod preview;
 mod survivors;
 mod volumes;
 
-pub use barque_controllers::is_absent_since_restore;
 pub use isolated::IsolatedApi;
 pub use last_seen::LastSeen;
 pub use objects::Objects;

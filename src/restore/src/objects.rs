@@ -7,11 +7,15 @@ use std::sync::Arc;
 use barque_admin::operations::Kind;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
-use barque_apiserver::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
 use barque_backup::History;
-use barque_raft::backup::{Header, Item, Reader, Writer};
+use barque_pipeline::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
 use barque_raft::recovery::{self, Plan, RecoveryError, Restored};
-use barque_raft::{Epoch, FEATURE_LEVEL, Member, Options, TooNew, Vault, feature_level};
+use barque_raft::{Options, TooNew, feature_level};
+use barque_raft_model::FEATURE_LEVEL;
+use barque_raft_model::backup::{Header, Item, Reader, Writer};
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::options::Member;
+use barque_raft_model::vault::Vault;
 use barque_store::tables::{self, COUNTERS, Counter, DecodeError, MEMBERS, NEXT_MEMBER, OnRestore, Stage, registry};
 use barque_store::{Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use barque_master::agent_address::AgentAddress;
 use barque_master::nodes::agent_verifier;
-use barque_raft::{Epoch, Member, Options, recovery};
+use barque_raft::{Options, recovery};
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::options::Member;
 use barque_store::{MasterId, Snapshot};
 use barque_tls::Verifier;
 use futures::StreamExt;

@@ -4,9 +4,10 @@ use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_backup::{RecoveryKey, stored_keys};
 use barque_cluster_settings::versions;
-use barque_raft::backup::{Header, Item, Writer};
-use barque_raft::{Member, Vault, is_removed};
-use barque_store::tables::{COUNTERS, NEXT_MEMBER, registry};
+use barque_raft_model::backup::{Header, Item, Writer};
+use barque_raft_model::options::Member;
+use barque_raft_model::vault::Vault;
+use barque_store::tables::{COUNTERS, NEXT_MEMBER, is_removed, registry};
 use barque_store::{Draft, Key, MasterId, Record, Revision};
 use serde_json::{Value, json};
 

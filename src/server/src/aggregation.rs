@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::{Authentication, Keeper, Pipeline};
+use barque_apiserver::{Authentication, Keeper};
 use barque_config::ServerConfig;
+use barque_outbound::SharedIdentity;
+use barque_pipeline::pipeline::Pipeline;
 use barque_pki::FRONT_PROXY;
 use barque_pki::certificates::Certificates;
 use barque_process::files::{self, FileError};

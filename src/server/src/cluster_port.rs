@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_raft::PeerTls;
+use barque_raft_model::tls::PeerTls;
 use barque_revocation::{Credential, Monitor};
 use barque_store::View;
 use futures::channel::mpsc;
@@ -79,7 +79,7 @@ pub async fn serve(
         };
         let chain = stream.get_ref().1.peer_certificates();
         let credential = chain.and_then(|chain| Credential::from_der(chain.first()?)).map(Arc::new);
-        if barque_raft::master_of(chain).is_err() {
+        if barque_raft_model::tls::master_of(chain).is_err() {
             return future::ready(Some(Ok(monitor.watch(stream, credential))));
         }
         match move_to(&raft, stream.get_mut().0) {
@@ -108,10 +108,10 @@ fn move_to(runtime: &Handle, socket: &mut TcpStream) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use barque_master::threads::Threads;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use barque_master::threads::Threads;
 
     /// The runtime of this test has one thread, and is kept from using it.
     #[tokio::test]

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
-use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::pipeline::WriteChecks;
-use barque_apiserver::{ApiService, NodeProxy, Pipeline};
+use barque_apiserver::NodeProxy;
 use barque_balancer::{CleanupFinalizer, LoadBalancers};
 use barque_certificates::signers::Signers;
 use barque_config::generations::Feature;
 use barque_config::{ConfigError, MasterConfig, ServerConfig, switched_off};
 use barque_controllers::{IngressDuty, IngressFeatures, LiveMasters};
+use barque_outbound::SharedIdentity;
+use barque_pipeline::auth::token::service_account::ServiceAccountTokens;
+use barque_pipeline::pipeline::{ApiService, Pipeline, WriteChecks};
 use barque_pki::certificates::Certificates;
 use barque_raft::RaftStore;
 use barque_runtime::{Duty, DutyContext, Liveness, Loop, LoopError, Pass, Usage, drive};
@@ -178,7 +178,7 @@ impl Loop for &Bootstrap {
     async fn pass(&mut self, pass: &mut Pass<'_>) -> Result<(), LoopError> {
         let request = self.pipeline.context_of("bootstrap", Some(pass.context.token.term()));
         self.pipeline.bootstrap(&request, Some(self.service.clone())).await?;
-        barque_apiserver::reconcile_rbac(&self.pipeline, &request).await?;
+        barque_pipeline::pipeline::reconcile_rbac(&self.pipeline, &request).await?;
         Ok(())
     }
 }

@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use barque_apiserver::auth::authn::user_of_certificate;
-use barque_apiserver::auth::{Attributes, Decision, Identity as _};
-use barque_apiserver::{Authenticator, Pipeline, User};
+use barque_pipeline::auth::authn::user_of_certificate;
+use barque_pipeline::auth::{Attributes, Authenticator, Decision, Identity as _, User};
+use barque_pipeline::pipeline::Pipeline;
 use barque_proto::v1::access_request::Credential as Presented;
 use barque_proto::v1::node_access_server::{NodeAccess, NodeAccessServer};
 use barque_proto::v1::{AccessReply, AccessRequest};

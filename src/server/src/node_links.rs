@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use barque_master::member_endpoint::member_endpoint;
 use barque_master::sessions::Group;
+use barque_model::member::MemberRole;
 use barque_pki::certificates::Certificates;
 use barque_proto::v1::ProbeRequest;
 use barque_proto::v1::probes_client::ProbesClient;
-use barque_raft::{Member, MemberRole, NodeLinks, RaftStore};
+use barque_raft::{NodeLinks, RaftStore};
+use barque_raft_model::options::Member;
 use barque_sessions::{MachineMonitor, ProbeService, RelayService};
 use barque_store::Store;
 use futures::future::BoxFuture;

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::object::OwnerReference;
-use barque_apiserver::outbound::SharedIdentity;
-use barque_apiserver::{Pipeline, User, aggregate};
+use barque_apiserver::aggregate;
 use barque_controllers::OutsideMetrics;
+use barque_outbound::SharedIdentity;
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::Pipeline;
 use barque_runtime::{OutsideContent, OutsideNamespaces, OutsideOwner, OutsideOwners};
 use parking_lot::Mutex;
 use serde_json::Value;

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_apiserver::auth::token::Issuers;
-use barque_apiserver::{Authenticator, Pipeline};
 use barque_config::ServerConfig;
 use barque_master::access::{self, AccessError};
-use barque_process::errors;
-use barque_process::tick;
+use barque_pipeline::auth::Authenticator;
+use barque_pipeline::auth::token::Issuers;
+use barque_pipeline::pipeline::Pipeline;
+use barque_process::{errors, tick};
 use barque_raft::RaftStore;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_api::{Object, StatusError};
-use barque_apiserver::auth::token::service_account::ServiceAccountTokens;
-use barque_apiserver::auth::{AUTHENTICATED, NODE_USER_PREFIX, NODES, User};
-use barque_apiserver::{Pipeline, RequestContext};
+use barque_pipeline::auth::token::service_account::ServiceAccountTokens;
+use barque_pipeline::auth::{AUTHENTICATED, NODE_USER_PREFIX, NODES, User};
+use barque_pipeline::pipeline::{Pipeline, RequestContext};
 use barque_sessions::{IssuedToken, TokenAsk, TokenIssuer};
 use serde_json::json;
 

@@ -8,8 +8,8 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::quantity::Quantity;
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
-use barque_apiserver::Measurements;
 use barque_master::member_endpoint::member_endpoint;
+use barque_pipeline::pipeline::Measurements;
 use barque_pki::certificates::Certificates;
 use barque_pki::tls::TlsError;
 use barque_proto::v1::sessions_client::SessionsClient;
@@ -78,7 +78,7 @@ impl UsageMetrics {
         answer.into_inner().map_ok(Arc::new).try_collect().await.map_err(told)
     }
 
-    async fn connect(&self, leader: &barque_raft::Member) -> Result<Channel, TlsError> {
+    async fn connect(&self, leader: &barque_raft_model::options::Member) -> Result<Channel, TlsError> {
         Ok(member_endpoint(&self.certificates, leader)?.connect().await?)
     }
 }

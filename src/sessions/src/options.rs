@@ -38,7 +38,7 @@ pub struct SessionOptions {
     /// period would be too long for that.
     pub heartbeats_per_second: u32,
     /// The network settings that nodes are sent.
-    pub network: barque_network::records::Settings,
+    pub network: barque_model::pod_network::Settings,
 }
 
 impl Default for SessionOptions {
@@ -57,7 +57,7 @@ impl Default for SessionOptions {
             min_heartbeat_period: Duration::from_secs(1),
             max_heartbeat_period: Duration::from_secs(5),
             heartbeats_per_second: 2_000,
-            network: barque_network::records::Settings::default(),
+            network: barque_model::pod_network::Settings::default(),
         }
     }
 }

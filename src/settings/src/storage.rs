@@ -18,7 +18,7 @@ pub struct StorageConfig {
     /// A snapshot is made and the log cut after this many entries.
     pub snapshot_entries: u64,
     /// File of keys under which everything stored is encrypted; see
-    /// `barque_raft::KeyRing::parse` for its form. The same for all masters.
+    /// `barque_raft_model::vault::KeyRing::parse` for its form. The same for all masters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption_keys: Option<PathBuf>,
     /// The highest feature level that this master reads, if that is to be less

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use barque_admin::images::Position;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::Consistency;
 use barque_images::shipped::{Contents, Name};
+use barque_pipeline::pipeline::Consistency;
 use futures::{StreamExt as _, stream};
 use tokio::time::timeout;
 use tonic::Code;

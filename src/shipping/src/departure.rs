@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use barque_api::clock;
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_apiserver::pipeline::Departure;
+use barque_pipeline::pipeline::Departure;
 use barque_store::Snapshot;
 use barque_store::tables::DecodeError;
 

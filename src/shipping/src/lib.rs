@@ -33,15 +33,16 @@ mod tests;
 use std::sync::{Arc, OnceLock, Weak};
 
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{Consistency, Pipeline, Router};
-use barque_backup::S3Config;
+use barque_apiserver::Router;
 use barque_config::{ImagesConfig, MasterConfig};
 use barque_images::shipped::Name;
 use barque_master::connections::Pool;
 use barque_master::nodes::NodeStreams;
+use barque_pipeline::pipeline::{Consistency, Pipeline};
 use barque_process::errors::chain;
 use barque_raft::RaftStore;
 use barque_runtime::Duty;
+use barque_settings::S3Config;
 use barque_store::{Op, Precondition};
 
 pub use crate::copies::Copies;

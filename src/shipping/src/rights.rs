@@ -1,9 +1,8 @@
 //! Who may use a namespace's images: whoever could run them, or see them in its Pods.
 
 use barque_api::{Reason, StatusError};
-use barque_apiserver::auth::Decision;
-use barque_apiserver::pipeline::{attributes, judge};
-use barque_apiserver::{Pipeline, User};
+use barque_pipeline::auth::{Decision, User};
+use barque_pipeline::pipeline::{Pipeline, attributes, judge};
 
 /// To ship, delete or resolve an image.
 pub async fn may_ship(pipeline: &Pipeline, user: &User, namespace: &str) -> Result<(), StatusError> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use barque_api::StatusError;
-use barque_apiserver::admission::{CLUSTER_DEFAULT, parse_labels};
+use barque_pipeline::admission::{CLUSTER_DEFAULT, parse_labels};
 use barque_store::Snapshot;
 
 use crate::Shipping;

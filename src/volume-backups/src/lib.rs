@@ -36,9 +36,10 @@ mod view;
 
 use std::sync::Arc;
 
-use barque_apiserver::{Pipeline, Router};
+use barque_apiserver::Router;
 use barque_config::BackupConfig;
 use barque_master::nodes::NodeStreams;
+use barque_pipeline::pipeline::Pipeline;
 use barque_raft::RaftStore;
 use barque_runtime::Duty;
 use parking_lot::Mutex;

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_raft::{FEATURE_LEVEL, Member, MemberRole, feature_level};
+use barque_model::member::MemberRole;
+use barque_raft::feature_level;
+use barque_raft_model::FEATURE_LEVEL;
+use barque_raft_model::options::Member;
 use barque_store::{MasterId, Store};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_raft::disk::{Space, SpaceProbe};
-use barque_raft::{Bounds, Member, Options, RaftStore, Wiring};
+use barque_raft::{Bounds, Options, RaftStore, Wiring};
+use barque_raft_model::options::Member;
 use barque_store::{MasterId, Store};
 use futures::FutureExt;
 use nix::sys::signal::{Signal, kill};

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_agent::session::masters::Masters;
+use barque_api::patch::PatchType;
 use barque_history::Violation;
-use barque_pipeline::{DeleteOptions, Door as Way, Patch, PatchKind, RequestContext};
+use barque_node::masters::Masters;
+use barque_pipeline::{DeleteOptions, Door as Way, Patch, RequestContext};
 use barque_store::{EventKind, Revision, Snapshot, Store};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -171,7 +172,7 @@ async fn apply(office: &Office, name: &str, replicas: u32, version: u32) -> Opti
     let target = office.pipeline.target(DEPLOYMENTS, "default", name).ok()?;
     let mut context = RequestContext::internal("people", None);
     context.force = true;
-    let patch = Patch { kind: PatchKind::Apply, body };
+    let patch = Patch { kind: PatchType::Apply, body };
     office.pipeline.patch(&context, &target, Way::Main, &patch).await.ok().map(drop)
 }
 

@@ -6,11 +6,12 @@ use barque_admin::routes::{
     ExportRecoveryKey, ExportRecoveryKeyById, ListBackups, ListOwnBackups, RotateRecoveryKey, TakeBackup,
 };
 use barque_api::{Reason, StatusError};
-use barque_apiserver::User;
 use barque_backup::{RecoveryKey, stored_keys};
 use barque_backup_service::failures::Step;
 use barque_backup_service::{failures, recovery_key};
-use barque_raft::{Member, MemberRole};
+use barque_model::member::MemberRole;
+use barque_pipeline::auth::User;
+use barque_raft_model::options::Member;
 use barque_store::Store;
 use futures::future::join_all;
 use tracing::info;

@@ -5,10 +5,11 @@ use barque_admin::join::NodeAdmitted;
 use barque_admin::messages::{Entrant, Joining, MasterAddresses, NodeAdmission};
 use barque_admin::routes::{JoinNode, ListMasters};
 use barque_api::{Object, Reason, StatusError, hex};
-use barque_apiserver::{OwnAnswer, User};
+use barque_apiserver::OwnAnswer;
 use barque_config::generations::Feature;
 use barque_master::master_names::MasterNames;
 use barque_master::sessions;
+use barque_pipeline::auth::User;
 use barque_pki::Subject;
 use barque_revocation::records::{self, RevokedNode};
 use barque_store::tables::{Table, registry};
@@ -222,10 +223,9 @@ impl ClusterPaths {
 
 #[cfg(test)]
 mod tests {
-    use barque_store::Draft;
     use std::time::Duration;
 
-    use barque_store::{MemoryStore, RequestId, Txn};
+    use barque_store::{Draft, MemoryStore, RequestId, Txn};
 
     use super::*;
 

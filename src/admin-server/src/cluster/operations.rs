@@ -5,7 +5,7 @@ use barque_admin::operations::Kind;
 use barque_admin::revocation::Outcome;
 use barque_admin::routes::{CancelOperation, ListOperations, RecordUpgrade};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::User;
+use barque_pipeline::auth::User;
 use barque_store::Store;
 use serde_json::json;
 

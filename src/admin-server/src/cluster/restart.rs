@@ -5,8 +5,8 @@ use std::time::Duration;
 use barque_admin::messages::ChangedMember;
 use barque_admin::routes::{ReleaseRestartLock, TakeRestartLock};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::User;
 use barque_master::restart_lock;
+use barque_pipeline::auth::User;
 use barque_process::errors::chain;
 
 use super::ClusterPaths;

@@ -4,14 +4,19 @@
 
 use barque_admin::revocation::{Outcome, Readmit, Revocation, Revocations, Revoke};
 use barque_admin::routes::{AddRevocation, ListRevocations, ReadmitNode};
+use barque_api::patch::PatchType;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{Door, Patch, PatchKind, User};
+use barque_model::member::MemberRole;
 use barque_network::records::ENCRYPTION;
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::{Door, Patch};
 use barque_pki::inspect;
-use barque_raft::{MASTER_PREFIX, MemberRole, MembershipError, feature_level, is_removed};
+use barque_raft::{MembershipError, feature_level};
+use barque_raft_model::tls::MASTER_PREFIX;
 use barque_revocation::records::{self, FEATURE_LEVEL, REVOKED_KEYS, REVOKED_NODES, RevokedKey, RevokedNode};
 use barque_revocation::{Credential, Holder};
 use barque_sessions::Identity;
+use barque_store::tables::is_removed;
 use barque_store::{Key, Op, Precondition, Store};
 use serde_json::json;
 use tracing::info;
@@ -192,7 +197,7 @@ impl ClusterPaths {
     /// Otherwise peers would trust the revoked machine's keys again, until the admitted agent reports its own.
     async fn forget_wireguard_keys(&self, node: &str) -> Result<(), StatusError> {
         let body = json!({"status": {"conditions": [{"type": ENCRYPTION, "$patch": "delete"}]}});
-        let patch = Patch { kind: PatchKind::Strategic, body };
+        let patch = Patch { kind: PatchType::Strategic, body };
         let (context, target) =
             (self.pipeline.context_of("node-readmission", None), self.pipeline.target("nodes", "", node)?);
         match self.pipeline.patch(&context, &target, Door::Status, &patch).await {

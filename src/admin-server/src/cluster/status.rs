@@ -7,9 +7,11 @@ use barque_admin::messages::Status;
 use barque_admin::routes::{GetFullStatus, GetStatus};
 use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::User;
 use barque_master::restart_lock;
-use barque_raft::{Description, Measured, MemberRole, MemberStatus, Survey, feature_level, majority};
+use barque_model::member::MemberRole;
+use barque_pipeline::auth::User;
+use barque_raft::{Description, Measured, MemberStatus, Survey, feature_level};
+use barque_raft_model::majority;
 use barque_store::{MasterId, Store};
 
 use super::findings::{self, Depth};

@@ -1,6 +1,6 @@
 //! What operators see.
 
-use barque_raft::Member;
+use barque_raft_model::options::Member;
 use barque_store::Term;
 
 use super::*;

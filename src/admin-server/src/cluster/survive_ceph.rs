@@ -6,7 +6,7 @@ use barque_admin::network::abridged;
 use barque_admin::survival::{FailoverObstacle, Fate, ResourceReport, SurvivalReport, WorkloadReport, ZoneReport};
 use barque_api::validation::Fields as _;
 use barque_ceph_volumes::health::{Machines, Outlook, Verdict};
-use barque_raft::Member;
+use barque_raft_model::options::Member;
 use barque_scheduler::node::NodeInfo;
 use barque_store::{Snapshot, Store};
 use serde_json::Value;

@@ -1,6 +1,7 @@
 //! Zones that are lost on paper.
 
-use barque_raft::{Member, MemberStatus};
+use barque_raft::MemberStatus;
+use barque_raft_model::options::Member;
 use barque_scheduler::profile::Profile;
 use barque_store::{Draft, Key, Limits, MasterId, MemoryStore, Op, RequestId, Txn};
 use serde_json::json;

@@ -7,7 +7,8 @@ use barque_admin::network::abridged;
 use barque_admin::operations::{Kind, Operation};
 use barque_api::volume_move::{Move, Phase};
 use barque_cluster_settings::{reports, versions};
-use barque_raft::{MemberRole, MemberStatus};
+use barque_model::member::MemberRole;
+use barque_raft::MemberStatus;
 use barque_store::Snapshot;
 use barque_store::tables::registry::{CA_ROTATIONS, KEY_ROTATIONS};
 use barque_store::tables::{DecodeError, Table, registry};
@@ -146,7 +147,7 @@ pub(super) fn unfinished(
 #[cfg(test)]
 mod tests {
     use barque_api::Object;
-    use barque_raft::Member;
+    use barque_raft_model::options::Member;
     use barque_store::{Draft, MasterId, Op};
     use serde_json::{Value, json};
 

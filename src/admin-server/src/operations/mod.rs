@@ -103,7 +103,7 @@ impl Operations {
 
     async fn commit(&self, preconditions: Vec<Precondition>, ops: Vec<Op>) -> Result<(), StatusError> {
         let committed = records::commit(&self.store, &self.world, preconditions, ops).await;
-        let committed = committed.map_err(|error| barque_apiserver::pipeline::store_error(&error))?;
+        let committed = committed.map_err(|error| barque_pipeline::pipeline::store_error(&error))?;
         if committed { Ok(()) } else { Err(contended()) }
     }
 

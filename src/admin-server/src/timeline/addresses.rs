@@ -9,7 +9,8 @@ use barque_api::k8s_openapi::api::core::v1::{Node, Service};
 use barque_api::node_health::Verdict;
 use barque_api::validation::Fields as _;
 use barque_master::vip::HOLDERS;
-use barque_network::balancer::{Holder, NODE_ADDRESSES, VIRTUAL_IP};
+use barque_model::load_balancer::{Holder, VIRTUAL_IP};
+use barque_network::balancer::NODE_ADDRESSES;
 use barque_store::tables::MEMBERS;
 use barque_store::{MasterId, Record, Snapshot};
 

@@ -189,7 +189,7 @@ fn fencing_and_moved_addresses_are_failovers() {
     );
 
     let service = |node: &str| {
-        let condition = json!({"type": barque_network::balancer::CONDITION, "status": "True", "reason": "VirtualIP",
+        let condition = json!({"type": barque_model::load_balancer::CONDITION, "status": "True", "reason": "VirtualIP",
                                "message": format!("192.0.2.2 held by {node} since revision 1"),
                                "lastTransitionTime": "2027-01-01T00:00:00Z"});
         object("services", "web", json!({"status": {"conditions": [condition]}}))

@@ -6,16 +6,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_cgroups::{Driver, Group, Hierarchy, PodCgroup, Qos, Resources, Tree};
+use barque_node::options::{DockerOptions, Options};
+use barque_settings::AgentError;
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::DockerRuntime;
 use super::dockerd::Dockerd;
-use crate::error::AgentError;
 use crate::node::line_of;
 use crate::oom::OomLog;
-use crate::options::{DockerOptions, Options};
 use crate::pods::model::{Desired, Limits, stable_hash};
 use crate::pods::qos;
 use crate::quantity;

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use barque_api::compose::INIT;
 use barque_api::k8s_openapi::api::core::v1::Container;
+use barque_node::options::DockerOptions;
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 
 pub use self::mounts::bind_file;
@@ -22,7 +23,6 @@ pub use self::sandbox::sandbox;
 use crate::engine::labels;
 pub use crate::engine::{CPU_PERIOD, Site};
 pub use crate::hosts::hostname;
-use crate::options::DockerOptions;
 use crate::pods::compose::annotation;
 use crate::pods::env::{ConfigError, Environment, secret_variables};
 use crate::pods::expand::expand;
@@ -147,10 +147,11 @@ pub fn container(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::pods::env::{Runtime, environment};
     use crate::pods::testing::{desired, sandbox as a_sandbox};
-    use serde_json::{Value, json};
 
     pub(super) fn site() -> Site {
         Site {

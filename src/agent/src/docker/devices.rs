@@ -6,6 +6,8 @@ use std::sync::Arc;
 use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use barque_devices::{Error, Grant, Manager, Request, Settings};
+use barque_node::options::Options;
+use barque_settings::AgentError;
 use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBindOptions};
 
 use super::DockerRuntime;
@@ -13,7 +15,7 @@ use super::create::{self, bind_file};
 use crate::member::Member;
 use crate::node::line_of;
 use crate::pods::model::{Desired, Kind};
-use crate::{AgentError, Options, csi, quantity, volumes};
+use crate::{csi, quantity, volumes};
 
 /// In the data directory.
 const RESOURCES_FILE: &str = "device-resources.json";

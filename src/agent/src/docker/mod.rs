@@ -50,8 +50,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use barque_network::services::Services;
 use barque_node::allowed_masters::AllowedMasters;
+use barque_node::options::Options;
 use barque_proto::v1::{ExecStart, LogsRequest, NodeUsage, PortStart};
+use barque_settings::AgentError;
 use bollard::query_parameters::EventsOptionsBuilder;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::{Mutex, RwLock};
@@ -69,9 +72,7 @@ use crate::assignments::{Assignments, PodChange, Views};
 use crate::csi::{self, AgentHost};
 pub use crate::engine::labels;
 use crate::engine::{Engine, Site, message, registry};
-use crate::error::AgentError;
 use crate::network::Network;
-use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::pods::decide::already_terminal;
 use crate::pods::env::Runtime;
@@ -79,7 +80,6 @@ use crate::pods::model::Desired;
 use crate::pressure::control::Control;
 use crate::pressure::sensors::Sensors;
 use crate::runtime::{ExecInputs, ExecOutputs, LogStream, Page, PodRuntime, PortInputs, Update};
-use crate::services::Services;
 use crate::tokens::TokenSource;
 pub use crate::volumes::node_volumes::directory;
 use crate::volumes::node_volumes::service::{self, Service};
@@ -681,11 +681,11 @@ mod tests {
     use std::sync::atomic::AtomicU32;
 
     use barque_api::world::World;
+    use barque_node::options::DockerOptions;
     use serde_json::json;
     use tokio_util::sync::DropGuard;
 
     use super::*;
-    use crate::options::DockerOptions;
     use crate::pods::testing::desired;
 
     /// Longest wait for anything.

@@ -10,6 +10,7 @@ use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::volume_properties::{AUTOMOUNT, Client, MountReport, NodeStorage, is_system_path};
 use barque_csi::{Manager, Mounted};
 use barque_mounts::Mount;
+use barque_node::options::Options;
 use barque_process::inherited::has_program;
 use parking_lot::Mutex;
 use reqwest::Method;
@@ -20,7 +21,6 @@ use super::DockerRuntime;
 use super::stalls::{self, Stalls};
 use crate::api_client::ApiClient;
 use crate::member::Member;
-use crate::options::Options;
 use crate::threads::aside;
 use crate::volumes::host_paths::{self, share_of};
 

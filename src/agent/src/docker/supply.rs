@@ -11,9 +11,12 @@ use barque_images::cached::Cached;
 use barque_images::keyring::{Credentials, PullSecret};
 use barque_images::shipped::Name;
 use barque_images::{Cluster, Details, Error, Fetched, Reference};
+use barque_node::masters::Masters;
+use barque_node::options::Options;
 use barque_process::errors;
 use barque_proto::v1::SupplyRequest;
 use barque_proto::v1::image_supply_client::ImageSupplyClient;
+use barque_settings::AgentError;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -21,9 +24,6 @@ use tonic::{Code, Status};
 
 use super::{DockerRuntime, room};
 use crate::engine::Engine;
-use crate::error::AgentError;
-use crate::options::Options;
-use crate::session::masters::Masters;
 
 /// For a master's response and each of its messages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use barque_api::world::World;
+use barque_settings::AgentError;
 use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt as _;
 
 use crate::engine::{self, Engine, failed, labels};
-use crate::{AgentError, csi, volumes};
+use crate::{csi, volumes};
 
 const MAX_GRACE_SECONDS: i32 = 30;
 const PARALLEL_STOPS: usize = 128;

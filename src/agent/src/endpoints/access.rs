@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_node::masters::Masters;
 use barque_proto::v1::access_request::Credential;
 use barque_proto::v1::node_access_client::NodeAccessClient;
 use barque_proto::v1::{AccessReply, AccessRequest};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-
-use crate::session::masters::Masters;
 
 /// A revocation or a change of RBAC takes effect within this time.
 const CACHE_TTL: Duration = Duration::from_secs(10);

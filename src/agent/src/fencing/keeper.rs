@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_faults::Bug;
+use barque_node::masters::Masters;
+use barque_node::options::Options;
 use barque_proto::v1::{LeaseRequest, ObjectRef};
+use barque_settings::AgentError;
 use barque_watchdog::{Directory, FencingOptions, Status, Supervisor, Watchdog, now};
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
@@ -18,10 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Fencing;
 use super::lease::{Lease, Response, State, Terms};
 use super::renewal::{self, Failure, Link};
-use crate::error::AgentError;
 use crate::node::line_of;
-use crate::options::Options;
-use crate::session::masters::Masters;
 
 const TICK: Duration = Duration::from_millis(100);
 /// Between two renewals, or a quarter of the lease if that is less.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_node::masters::Masters;
 use barque_proto::v1::lease_response::Outcome;
 use barque_proto::v1::sessions_client::SessionsClient;
 use barque_proto::v1::{LeaseRequest, LeaseResponse};
@@ -13,7 +14,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::lease::Response;
-use crate::session::masters::Masters;
 
 /// A master that takes longer is not given up, but the next one is asked as well.
 const HEDGE_AFTER: Duration = Duration::from_millis(500);

@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::discovery::v1::Endpoint;
+use barque_network::services::{Offer, Services};
 use bollard::errors::Error;
 use bollard::query_parameters::InspectNetworkOptions;
 use ipnet::IpNet;
 
 use crate::engine::{Engine, is_status, labels};
-use crate::services::{Offer, Services};
 
 /// The ranges from which the engine allocates, if the network is a bridge.
 pub async fn ranges(engine: &Engine, network: &str) -> Result<Vec<IpNet>, Error> {

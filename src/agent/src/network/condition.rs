@@ -2,10 +2,11 @@
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
 use barque_api::machine::{DNS_UNAVAILABLE, NO_SERVICES};
+use barque_model::pod_network::{Backend, Settings};
 use barque_network::NetworkError;
 use barque_network::host::Problem;
 use barque_network::probe::Verdict;
-use barque_network::records::{BLOCKED, Backend, CONDITION, HOST_PROBLEM, Settings};
+use barque_network::records::{BLOCKED, CONDITION, HOST_PROBLEM};
 
 use super::Mode;
 

@@ -1,8 +1,9 @@
 //! The node condition `PodTrafficUnencrypted`, which also publishes the node's WireGuard keys. Pure.
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
+use barque_model::pod_network::WireGuard;
 use barque_network::EncryptionStatus;
-use barque_network::records::{ENCRYPTED, ENCRYPTION, SWITCHING, WireGuard, encryption_message};
+use barque_network::records::{ENCRYPTED, ENCRYPTION, SWITCHING, encryption_message};
 
 /// Peers that the message names. Every node has one, so it must not grow with the cluster.
 const MAX_NAMED: usize = 5;

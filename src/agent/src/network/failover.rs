@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::discovery::v1::EndpointConditions;
 use barque_network::dead_peers::{DeadPeers, PeerMonitor};
+use barque_network::services::Services;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Network;
 use crate::pods::model::Desired;
-use crate::services::Services;
 
 /// Longest wait for a deleted Pod's endpoints to be marked as terminating.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);

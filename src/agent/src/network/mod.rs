@@ -25,8 +25,10 @@ use barque_network::firewall::VERIFY_PERIOD;
 use barque_network::local_pods::LocalPods;
 use barque_network::probe::{Prober, Verdict};
 use barque_network::records::{ALL_ADDRESSES, CONDITION, PeerState};
+use barque_network::services::Services;
 use barque_network::topology::Topology;
 use barque_network::{Config, Inputs, NetworkError, NodeNetwork, rules};
+use barque_node::options::{DockerOptions, Options};
 use barque_process::tick;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, OnceCell, watch};
@@ -40,9 +42,8 @@ use self::view::View;
 use crate::assignments::{Assignments, Views};
 use crate::engine::{self, Engine, Site};
 use crate::member::Member;
-use crate::options::{DockerOptions, Options};
 use crate::services::dns::{self, ClusterDns};
-use crate::services::{Services, health};
+use crate::services::health;
 use crate::state::network_directory;
 
 /// Pause between rounds of probes, and while the first answer is awaited.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_network::balancer::Holder;
+use barque_model::load_balancer::Holder;
+use barque_network::services::Services;
 use barque_network::vip::{Announcer, Assigned, CLAIM_PERIOD, STEP_PERIOD};
 
 use super::{Network, report_at_once};
 use crate::member::Member;
-use crate::services::Services;
 
 /// How long an address outlives the agent: enough for a restart or an upgrade.
 const LIFETIME: Duration = Duration::from_secs(30);

@@ -5,11 +5,11 @@ use std::path::Path;
 use barque_api::compose::{self, Image};
 use barque_api::k8s_openapi::api::core::v1::{Container, Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_network::services::Services;
 use bollard::models::ImageConfig;
 
 use super::backoff::CRASH;
 use super::model::{Failure, Memory, Waiting};
-use crate::services::Services;
 
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";

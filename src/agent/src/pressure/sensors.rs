@@ -8,10 +8,10 @@ use std::sync::Arc;
 use barque_cgroups::Group;
 use barque_eviction::signals::{Observation, Signal};
 use barque_kubelet::procfs::memory_bytes;
+use barque_node::options::Options;
 use nix::sys::statvfs::statvfs;
 
 use crate::node::line_of;
-use crate::options::Options;
 
 pub struct Sensors {
     node_dir: PathBuf,

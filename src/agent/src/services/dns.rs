@@ -10,14 +10,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use barque_api::world::World;
 use barque_dns::process::{self, Supervisor};
 use barque_dns::{Records, Sockets, Upstreams, Zone};
+use barque_network::services::Services;
+use barque_node::options::Options;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Services, names};
+use super::names;
 use crate::hash::stable_hash;
-use crate::options::Options;
 
 /// The DNS process's directory, below the agent's.
 const DIRECTORY: &str = "dns";

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
+use barque_network::services::{Offer, Services};
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::{Offer, Services, is_ready};
+use super::is_ready;
 
 /// Where anybody asks whether the node leads traffic.
 const PROXY_PORT: u16 = barque_network::probe::PROBE_PORT;

@@ -11,8 +11,7 @@ pub mod proxy;
 pub mod rules;
 mod variables;
 
-use barque_network::services::is_ready;
-pub use barque_network::services::{Offer, Services};
+use barque_network::services::{Services, is_ready};
 
 pub use self::variables::variables;
 

@@ -6,8 +6,9 @@ use std::net::Ipv4Addr;
 use barque_api::compose::{ADDRESS_OF, ALL_PORTS, DNS_NAMES};
 use barque_api::k8s_openapi::api::discovery::v1::{self as discovery, EndpointSlice};
 use barque_dns::zone::{Endpoint, Port, Service, Slice, Zone};
+use barque_network::services::{Offer, Services};
 
-use super::{Offer, Services, is_ready};
+use super::is_ready;
 
 /// As in Swarm, an alias with this prefix lists the endpoints of a Service that has a virtual address.
 const TASKS: &str = "tasks.";

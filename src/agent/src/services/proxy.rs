@@ -5,11 +5,11 @@ use std::sync::Arc;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_network::firewall::{Firewall, VERIFY_PERIOD};
+use barque_network::services::Services;
 use barque_process::tick;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::Services;
 use super::rules::Site;
 
 /// Whether this process may change the host's rules; else what is in the way.

@@ -6,8 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use barque_network::rules::base::{self, Base};
 use barque_network::rules::{self, Owner, Ruleset};
-
-use super::Services;
+use barque_network::services::Services;
 
 /// The node's part in its rules.
 #[derive(Debug, Clone)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Offer, Services};
+use barque_network::services::{Offer, Services};
 
 /// Variables of the API server's Service, and with `links` of all others in a
 /// Pod's namespace that have an address.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use barque_api::machine::DUPLICATE;
 use barque_api::world::World;
 use barque_model::backoff::Backoff;
-pub use barque_node::masters;
+use barque_node::masters::{Lease, Masters};
 use barque_process::tick;
 use barque_proto::v1::agent_message::Body as Say;
 use barque_proto::v1::master_message::Body as Heard;
@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::echo::{Echo, expiry};
-use self::masters::{Lease, Masters};
 use crate::assignments::Rejected;
 use crate::member::{Foreign, Member};
 

@@ -8,6 +8,8 @@ use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes::FINALIZER;
+use barque_node::masters::MAX_OPENING;
+use barque_node::options::Options;
 use barque_proto::v1::sessions_server::{Sessions, SessionsServer};
 use barque_proto::v1::{
     AssignedObject, Assignment, HeartbeatReply, LeaseRequest, LeaseResponse, LogsRequest, NodeUsage, ObjectRef,
@@ -20,11 +22,9 @@ use tokio::net::TcpListener;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::masters::MAX_OPENING;
 use super::*;
 use crate::assignments::{Assignments, PodChange};
 use crate::node;
-use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::runtime::{LogStream, PodRuntime, Update};
 use crate::state::StateFile;

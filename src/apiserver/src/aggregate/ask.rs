@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::body::Body;
+use barque_outbound::{CallLimits, ClientIdentity};
+use barque_pipeline::auth::User;
+use barque_pipeline::outbound::Outbound;
 use barque_store::Snapshot;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, StatusCode};
 use serde_json::Value;
 
 use super::{Remote, remotes, user_headers};
-use crate::auth::User;
-use crate::outbound::{CallLimits, ClientIdentity, Outbound};
 
 /// For an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,6 +9,8 @@
 
 use std::collections::BTreeSet;
 
+use barque_outbound::ClientIdentity;
+use barque_pipeline::pipeline::{Consistency, Pipeline};
 use barque_runtime::OutsideContent;
 use futures::future::join_all;
 use http::{Method, StatusCode};
@@ -16,8 +18,6 @@ use serde_json::{Value, json};
 
 use super::ask::{Extension, Line, Refusal};
 use super::remotes;
-use crate::outbound::ClientIdentity;
-use crate::pipeline::{Consistency, Pipeline};
 
 /// Objects in one answer.
 const PAGE: usize = 500;
@@ -169,10 +169,10 @@ mod tests {
     use std::collections::BTreeMap;
 
     use async_trait::async_trait;
+    use barque_pipeline::pipeline::DeleteOptions;
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::pipeline::DeleteOptions;
     use crate::testing::Cluster;
 
     /// An extension with widgets, by name, in the namespace `team`; some have a

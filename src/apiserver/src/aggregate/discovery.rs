@@ -14,6 +14,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use barque_api::crd::compare_versions;
+use barque_outbound::{CallLimits, ClientIdentity};
+use barque_pipeline::auth::User;
+use barque_pipeline::outbound::Outbound;
 use barque_store::Snapshot;
 use futures::StreamExt;
 use http::Request;
@@ -23,8 +26,6 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use super::{Remote, local, remotes, user_headers};
-use crate::auth::User;
-use crate::outbound::{CallLimits, ClientIdentity, Outbound};
 
 /// How long an answer is taken for fresh.
 const FRESH: Duration = Duration::from_secs(10);

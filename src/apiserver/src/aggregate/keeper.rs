@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::patch::PatchType;
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
+use barque_outbound::SharedIdentity;
+use barque_pipeline::pipeline::{DeleteOptions, Door, Patch, Pipeline, RequestContext};
 use barque_store::{Snapshot, Term};
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -17,8 +20,6 @@ use tracing::warn;
 
 use super::metrics::count_outage;
 use super::{AUTOMANAGED, Availability, Remote, STORAGE, check, local_services};
-use crate::outbound::SharedIdentity;
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext};
 
 /// Extensions checked at the same time.
 const MAX_CHECKS: usize = 8;

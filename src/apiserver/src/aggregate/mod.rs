@@ -16,21 +16,19 @@ mod openapi;
 mod owner;
 mod service;
 
-use axum::body::Body;
-use http::header::HeaderValue;
-use http::{HeaderMap, HeaderName, Response, StatusCode};
-
 pub use ask::ask;
+use axum::body::Body;
+use barque_pipeline::auth::User;
 pub use clear::clear;
 pub use discovery::{Extension, Extensions, merge_aggregated, merge_group, merge_groups};
+use http::header::HeaderValue;
+use http::{HeaderMap, HeaderName, Response, StatusCode};
 pub use keeper::{Authentication, Keeper};
 pub use local::{AUTOMANAGED, local_services};
 pub(crate) use metrics::AvailabilityMetrics;
 pub use openapi::{Schemas, merge_v2, v3_document};
 pub use owner::find_owner;
 pub use service::{Availability, Remote, STORAGE, check, find, remotes};
-
-use crate::auth::User;
 
 /// Headers that name the user, as `extension-apiserver-authentication`
 /// announces them.
@@ -95,8 +93,9 @@ pub fn unavailable(text: &str) -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeMap;
+
+    use super::*;
 
     #[test]
     fn users_travel_in_headers() {

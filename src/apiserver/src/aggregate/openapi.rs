@@ -10,6 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use barque_outbound::{CallLimits, ClientIdentity};
+use barque_pipeline::auth::User;
+use barque_pipeline::outbound::Outbound;
 use barque_store::Snapshot;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -20,8 +23,6 @@ use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::{Remote, remotes, user_headers};
-use crate::auth::User;
-use crate::outbound::{CallLimits, ClientIdentity, Outbound};
 
 /// How long an answer is taken for fresh.
 const FRESH: Duration = Duration::from_mins(1);

@@ -7,14 +7,14 @@
 use barque_api::names;
 use barque_api::object::{FOREGROUND, Object, OwnerReference};
 use barque_api::resource::split_api_version;
+use barque_outbound::ClientIdentity;
+use barque_pipeline::pipeline::Pipeline;
 use barque_runtime::OutsideOwner;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
 use super::ask::{Extension, Line};
 use super::find;
-use crate::outbound::ClientIdentity;
-use crate::pipeline::Pipeline;
 
 /// Asks the extension that serves an owner's version for the owner of an object
 /// in a namespace ("" for an object without one).

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use barque_api::Object;
+use barque_outbound::{CallLimits, OutboundError, Trust};
+use barque_pipeline::outbound::{
+    API_SERVICES, Location, Outbound, Peer, ServicePort, aggregated_by, decode_bundle, resolve,
+};
 use barque_store::Snapshot;
 use http::Request;
 use serde_json::Value;
-
-use crate::outbound::{
-    API_SERVICES, CallLimits, Location, Outbound, OutboundError, Peer, ServicePort, Trust, aggregated_by,
-    decode_bundle, resolve,
-};
 
 /// Storage name.
 pub const STORAGE: &str = API_SERVICES;
@@ -81,7 +80,7 @@ impl Remote {
     ///
     /// # Errors
     /// When its CA bundle cannot be read.
-    pub fn peer(&self, identity: Option<crate::outbound::ClientIdentity>) -> Result<Peer, OutboundError> {
+    pub fn peer(&self, identity: Option<barque_outbound::ClientIdentity>) -> Result<Peer, OutboundError> {
         let trust =
             self.trust.clone().map_err(|problem| OutboundError::Certificate { what: "spec.caBundle", problem })?;
         let location =
@@ -130,7 +129,7 @@ pub async fn check(
     outbound: &Outbound,
     snapshot: &Snapshot,
     remote: &Remote,
-    identity: Option<crate::outbound::ClientIdentity>,
+    identity: Option<barque_outbound::ClientIdentity>,
 ) -> Availability {
     let (name, namespace, port) = (&remote.service, &remote.namespace, remote.port);
     let Some(service) = snapshot.find("services", namespace, name) else {
@@ -171,11 +170,11 @@ pub async fn check(
 async fn discovery(
     outbound: &Outbound,
     remote: &Remote,
-    identity: Option<crate::outbound::ClientIdentity>,
+    identity: Option<barque_outbound::ClientIdentity>,
 ) -> Result<(), String> {
     let peer = remote.peer(identity).map_err(|error| error.to_string())?;
     let mut request = Request::get(remote.path()).body(Body::empty()).map_err(|error| error.to_string())?;
-    let user = crate::auth::User::master("system:kube-aggregator");
+    let user = barque_pipeline::auth::User::master("system:kube-aggregator");
     request.headers_mut().extend(super::user_headers(&user));
     let limits = CallLimits { timeout: CHECK_TIMEOUT, max_bytes: CHECK_BYTES };
     let url = format!("{}{}", peer.location.origin(), remote.path());

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use barque_api::Object;
 use barque_api::object::texts;
+use barque_pipeline::auth::{Attributes, MASTERS, User};
 use barque_store::Snapshot;
 use http::HeaderValue;
 use rustc_hash::FxHashMap;
 use serde_json::Value;
 
 use super::seats::{Queueing, Share};
-use crate::auth::{Attributes, MASTERS, User};
 
 /// Storage name of FlowSchemas.
 pub const FLOW_SCHEMAS: &str = "flowschemas.flowcontrol.apiserver.k8s.io";

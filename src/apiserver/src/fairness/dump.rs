@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_pipeline::auth::{Attributes, User};
 use http::Uri;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use super::config::Distinguisher;
 use super::{Fairness, LevelLabel, State};
-use crate::auth::{Attributes, User};
 
 const LEVELS: &[&str] = &[
     "PriorityLevelName",

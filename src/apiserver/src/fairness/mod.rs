@@ -30,7 +30,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::{Attributes, User};
 use barque_store::{Revision, Snapshot};
+pub(crate) use config::uid_header;
+use config::{Config, Flow};
+pub use config::{FLOW_SCHEMAS, PRIORITY_LEVELS};
+use drops::{Dropped, Drops};
+pub use dump::Dump;
+use dump::Present;
 use http::{HeaderValue, Uri};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -39,18 +46,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use rustc_hash::FxHashMap;
+use seats::{Arrival, QUEUE_FULL, Seats, Share, Ticket};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-use crate::auth::{Attributes, User};
 use crate::http::Counted;
-pub(crate) use config::uid_header;
-use config::{Config, Flow};
-pub use config::{FLOW_SCHEMAS, PRIORITY_LEVELS};
-use drops::{Dropped, Drops};
-pub use dump::Dump;
-use dump::Present;
-use seats::{Arrival, QUEUE_FULL, Seats, Share, Ticket};
 
 /// Objects that a list reads for one seat.
 const OBJECTS_PER_SEAT: usize = 100;

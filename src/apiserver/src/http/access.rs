@@ -4,6 +4,11 @@
 use std::sync::Arc;
 
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::authn::{Asker, unauthorized};
+use barque_pipeline::auth::impersonate::Attempt;
+use barque_pipeline::auth::proof::Proof;
+use barque_pipeline::auth::{Attributes, Credentials, User, impersonate};
+use barque_pipeline::pipeline::{Permission, judge};
 use barque_revocation::{Credential, Revoked};
 use http::Method;
 use http::request::Parts;
@@ -11,11 +16,6 @@ use http::request::Parts;
 use super::expiry::Expiry;
 use super::path::Route;
 use super::{Api, PeerProxy, PeerUser};
-use crate::auth::authn::{Asker, unauthorized};
-use crate::auth::impersonate::Attempt;
-use crate::auth::proof::Proof;
-use crate::auth::{Attributes, Credentials, User, impersonate};
-use crate::pipeline::{Permission, judge};
 
 impl Api {
     /// Finds out who asks, and what they are to be warned of.
@@ -76,7 +76,11 @@ impl Api {
     /// one.
     fn named_by_proxy(&self, parts: &Parts) -> Option<Arc<User>> {
         let proxy = self.front_proxy.as_ref()?;
-        parts.extensions.get::<PeerProxy>().and_then(|_| proxy.user(&parts.headers)).map(Arc::new)
+        parts
+            .extensions
+            .get::<PeerProxy>()
+            .and_then(|_| barque_pipeline::auth::front_proxy::user(proxy.options(), &parts.headers))
+            .map(Arc::new)
     }
 
     pub(super) async fn ask(&self, user: &User, request: &Attributes) -> Result<(), StatusError> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use barque_api::{StatusError, budget};
+use barque_pipeline::pipeline::too_large;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -15,7 +16,6 @@ use http_body_util::BodyExt;
 
 use super::pool::Reservation;
 use crate::gather::{GatherError, gather};
-use crate::pipeline::too_large;
 
 /// Why a body could not be had.
 pub(super) enum BodyError {

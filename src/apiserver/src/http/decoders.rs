@@ -3,6 +3,7 @@
 //! input was understood, checks what must hold of whatever was, and does
 //! nothing else.
 
+use barque_pipeline::auth::Attributes;
 use futures::FutureExt;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Uri};
@@ -12,7 +13,6 @@ use super::negotiate::{self, Offer};
 use super::path::{self, Route};
 use super::query::{self, ListOptions, Query, WriteOptions};
 use super::{record, stream};
-use crate::auth::Attributes;
 
 /// A `continue` token. What is understood is written as it can be read again.
 ///

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use barque_api::discovery::{self, Aggregated};
 use barque_api::{Reason, Registry, StatusError, hex, openapi};
+use barque_pipeline::pipeline::Pipeline;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HOST, HeaderValue, IF_NONE_MATCH, LOCATION};
 use http::{Response, StatusCode};
@@ -21,7 +22,6 @@ use super::path::Discovery;
 use super::present::encode;
 use super::respond::{finished_response, json_response, reparse};
 use crate::aggregate::{self, Extension, Remote};
-use crate::pipeline::Pipeline;
 
 /// Paths besides those of the groups, for `/`.
 pub(super) const OTHER_PATHS: &[&str] = &[

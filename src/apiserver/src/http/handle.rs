@@ -4,13 +4,19 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 use axum::body::Body;
 use barque_api::budget::{Budget, no_memory};
-use barque_api::schema::{self, Faults, Findings, Limits, decode_json_within};
+use barque_api::schema::{self, Decoded, Faults, Findings, Limits, decode_json_within};
 use barque_api::yaml::decode_yaml_within;
 use barque_api::{Object, Reason, Resource, StatusError, managed, names};
+use barque_console_page::console_asset;
+use barque_pipeline::admission::metrics::with_webhook_time;
+use barque_pipeline::audit;
+use barque_pipeline::audit::Trail;
+use barque_pipeline::auth::proof::token_expiry;
+use barque_pipeline::auth::{Attributes, User};
+use barque_pipeline::pipeline::{FieldValidation, Fingerprint, Permission, RequestContext};
 use barque_store::RequestId;
 use barque_store::trace::{self, SpanContext, SpanKind};
 use bytes::Bytes;
@@ -21,6 +27,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use http_body::Body as _;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 use tracing::{Instrument as _, error, error_span};
 
 use super::apply::{Caller, command, is_apply};
@@ -36,13 +43,8 @@ use super::present::encode;
 use super::query::{Query, WriteOptions};
 use super::respond::{add_warnings, closing, error_response, json_response, text_response, without_body};
 use super::stream::{Listener, is_stream};
-use super::{Api, PeerUser, body, console_asset, protobuf, record, review};
-use crate::admission::metrics::with_webhook_time;
-use crate::audit::{self, Trail};
-use crate::auth::proof::token_expiry;
-use crate::auth::{Attributes, User};
+use super::{Api, PeerUser, body, protobuf, record, review};
 use crate::fairness::Refused;
-use crate::pipeline::{Decoded, FieldValidation, Fingerprint, Permission, RequestContext};
 
 /// Longest `Idempotency-Key`, in bytes.
 const MAX_IDEMPOTENCY_KEY: usize = 256;

@@ -1,11 +1,11 @@
 //! What a request asks for, read off its method, path and query: what
 //! priority levels and the audit log go by before anything is decided.
 
+use barque_pipeline::auth::Attributes;
 use http::Method;
 
 use super::path::Route;
 use super::query::Query;
-use crate::auth::Attributes;
 
 /// Subresources whose answer lasts as long as somebody listens.
 const STREAMS: &[&str] = &["log", "exec", "attach", "portforward", "proxy"];

@@ -8,6 +8,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_api::StatusError;
+use barque_pipeline::auth::{ANONYMOUS, User};
+use barque_pipeline::pipeline::Pipeline;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -18,10 +20,8 @@ use tracing::warn;
 
 use super::pool::{Pool, Reservation};
 use super::router::is_cluster_admin;
-use crate::auth::{ANONYMOUS, User};
 use crate::fairness::too_many;
 use crate::options::ServerOptions;
-use crate::pipeline::Pipeline;
 
 /// One connection in this many is charged to nobody, so that there is always room to authenticate.
 const HANDSHAKE_DIVISOR: usize = 26;
@@ -180,8 +180,9 @@ impl Limits {
 
 #[cfg(test)]
 mod tests {
+    use barque_pipeline::auth::NODES;
+
     use super::*;
-    use crate::auth::NODES;
     use crate::testing::Cluster;
 
     fn user(name: &str, group: &str) -> Arc<User> {

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use barque_api::StatusError;
 use barque_faults::{Bug, Place};
+use barque_pipeline::pipeline::{
+    Consistency, Target, encode_yaml, has_conversion_webhook, shown_locally, too_large_revision,
+};
 use barque_store::snapshot::{ResourceMap, range};
 use barque_store::{HistoryError, ObjectName, Record, Revision};
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -26,7 +29,6 @@ use super::protobuf::{self, Encoded};
 use super::query::ListOptions;
 use super::respond::{GZIP_LEVEL, finished_response};
 use super::select::Selector;
-use crate::pipeline::{Consistency, Target, encode_yaml, has_conversion_webhook, shown_locally, too_large_revision};
 
 /// Custom resources that a webhook brings into another version at once.
 const CUSTOM_BATCH: usize = 500;

@@ -7,6 +7,8 @@ use axum::body::Body;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::stuck::Stuck;
 use barque_api::{FieldError, Object, Reason, StatusError};
+use barque_pipeline::outbound::FromPort;
+use barque_pipeline::pipeline::{Consistency, RequestContext, Target};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -19,8 +21,7 @@ use tokio::sync::mpsc;
 use super::Api;
 use super::metrics::Streaming;
 use super::query::Query;
-use super::stream::{ExecRequest, FromPort, FromProcess, PortRequest, ToProcess, choose, not_offered};
-use crate::pipeline::{Consistency, RequestContext, Target};
+use super::stream::{ExecRequest, FromProcess, PortRequest, ToProcess, choose, not_offered};
 
 /// Which log of which container.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

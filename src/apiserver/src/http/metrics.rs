@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_pipeline::auth::Attributes;
 use http::{HeaderValue, Method, StatusCode};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -20,7 +21,6 @@ use rustc_hash::FxHashMap;
 
 use super::pool::Reservation;
 use super::query::Query;
-use crate::auth::Attributes;
 
 /// The registry of a whole master; every part adds its own.
 pub type SharedRegistry = Arc<Mutex<Registry>>;

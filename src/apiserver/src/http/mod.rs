@@ -51,32 +51,30 @@ use std::sync::Arc;
 use axum::body::Body;
 use barque_api::StatusError;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_outbound::SharedIdentity;
+use barque_pipeline::audit::Audit;
+use barque_pipeline::auth::token::service_account::ServiceAccountTokens;
+use barque_pipeline::auth::{Authenticator, Identity, User};
+use barque_pipeline::pipeline::Pipeline;
+use barque_pki::front_proxy::FrontProxy;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{Request, Response};
-use tokio_util::sync::CancellationToken;
-
-pub use barque_console_page::console_asset;
 pub use health::HealthCheck;
+use health::Indicators;
+use http::{Request, Response};
 pub use logs::{LogRequest, LogStream, NodeProxy};
 pub(crate) use metrics::Counted;
 pub use metrics::SharedRegistry;
+use metrics::{Metrics, StreamPermit, Streaming};
 pub use own::{OwnAnswer, OwnPaths, OwnRequest};
 pub use router::{Handler, Router, is_cluster_admin};
-pub use serve::{ServerTls, serve};
-pub use stream::{ExecRequest, FromContainer, FromPort, FromProcess, PortRequest, ToContainer, ToProcess};
+pub use serve::serve;
+pub use stream::{ExecRequest, FromContainer, FromProcess, PortRequest, ToContainer, ToProcess};
+use tokio_util::sync::CancellationToken;
 
 use crate::aggregate::{AvailabilityMetrics, Extensions, Schemas};
-use crate::audit::Audit;
-use crate::auth::front_proxy::FrontProxy;
-use crate::auth::token::service_account::ServiceAccountTokens;
-use crate::auth::{Authenticator, Identity, User};
 use crate::fairness::Fairness;
 use crate::options::ServerOptions;
-use crate::outbound::SharedIdentity;
-use crate::pipeline::Pipeline;
-use health::Indicators;
-use metrics::{Metrics, StreamPermit, Streaming};
 
 /// The user of a connection's verified client certificate, as a request
 /// extension.
@@ -221,7 +219,7 @@ impl ApiBuilder {
         let protobuf = {
             let mut registry = self.registry.lock();
             fairness.register(&mut registry);
-            crate::admission::metrics::register(&mut registry);
+            barque_pipeline::admission::metrics::register(&mut registry);
             metrics::register_version(&mut registry, &options.git_version);
             let view = Arc::clone(self.pipeline.store().view());
             registry.register_collector(Box::new(AvailabilityMetrics(Arc::clone(&view))));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::auth::User;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -19,7 +20,6 @@ use super::negotiate::{Offer, accepted};
 use super::path::Route;
 use super::present::encode;
 use super::respond::{json_response, text_response};
-use crate::auth::User;
 
 /// A request below `/barque/`.
 pub struct OwnRequest {

@@ -107,11 +107,12 @@ impl Api {
 
 #[cfg(test)]
 mod tests {
+    use barque_pipeline::options::PipelineOptions;
     use barque_store::Limits;
     use http::Method;
 
     use super::*;
-    use crate::options::{PipelineOptions, ServerOptions};
+    use crate::options::ServerOptions;
     use crate::testing::{Answer, Cluster, request};
 
     async fn ask(cluster: &Cluster, path: &str, accept: &str) -> Answer {

@@ -4,9 +4,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use barque_pipeline::auth::User;
 use parking_lot::Mutex;
-
-use crate::auth::User;
 
 /// Users of client certificates. It decides nothing: each handshake is verified,
 /// and each certificate read.

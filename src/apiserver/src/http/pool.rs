@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use barque_pipeline::auth::{ANONYMOUS, MASTERS, User, split_service_account};
 use parking_lot::Mutex;
-
-use crate::auth::{ANONYMOUS, MASTERS, User, split_service_account};
 
 /// A tenant may hold this many times what it leaves free for others.
 const SHARE_FACTOR: usize = 3;

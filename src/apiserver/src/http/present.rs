@@ -9,6 +9,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::resource::split_api_version;
 use barque_api::schema::ServedKeys;
 use barque_api::{Object, Resource, StatusError, table};
+use barque_pipeline::pipeline::shown;
 use barque_store::view::json_frame;
 use barque_store::{Event, Record, Revision};
 use bytes::Bytes;
@@ -20,7 +21,6 @@ use super::negotiate::{Accepted, Format, Shape};
 use super::protobuf::{self, Cache, Encoded, Encoder};
 use super::query::Query;
 use super::respond::reparse;
-use crate::pipeline::shown;
 
 /// How much of the object goes along with a table row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,10 +4,9 @@ use std::num::{IntErrorKind, ParseIntError};
 
 use barque_api::selector::{FieldSelector, LabelSelector};
 use barque_api::{FieldError, StatusError};
+use barque_pipeline::pipeline::{DeleteOptions, FieldValidation, Propagation, dry_run};
 use http::Uri;
 use serde_json::json;
-
-use crate::pipeline::{DeleteOptions, FieldValidation, Propagation, dry_run};
 
 /// Longest name of a field manager, in bytes.
 const MAX_FIELD_MANAGER: usize = 128;

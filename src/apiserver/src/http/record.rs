@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::audit;
+use barque_pipeline::audit::{Stage, Trail};
+use barque_pipeline::auth::{Attributes, User};
 use barque_store::Snapshot;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
@@ -19,13 +22,10 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use super::handle::Call;
-use super::info;
 use super::negotiate::body_format;
 use super::path::Route;
 use super::query::Query;
-use super::{Api, PeerAddress, decode_protobuf};
-use crate::audit::{self, Stage, Trail};
-use crate::auth::{Attributes, User};
+use super::{Api, PeerAddress, decode_protobuf, info};
 
 /// Longest id that a client may give its request in the audit log, in bytes.
 const MAX_AUDIT_ID: usize = 64;

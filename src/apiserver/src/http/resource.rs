@@ -6,8 +6,12 @@ use std::sync::Arc;
 use axum::body::Body;
 use barque_api::patch::PatchType;
 use barque_api::resource::Verb;
-use barque_api::schema::Faults;
+use barque_api::schema::{Decoded, Faults};
 use barque_api::{Object, Resource, StatusError, kinds, names};
+use barque_pipeline::audit;
+use barque_pipeline::pipeline::{
+    Consistency, DeleteOptions, Door, Patch, RequestContext, Target, Written, attributes, scale_of,
+};
 use barque_store::{Record, Revision};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
@@ -23,10 +27,6 @@ use super::present::{Include, Presenter, encode};
 use super::query::{ListOptions, VersionMatch, delete_options, parse_version};
 use super::respond::{add_warnings, finished_response, json_response, success};
 use super::select::Selector;
-use crate::audit;
-use crate::pipeline::{
-    Consistency, Decoded, DeleteOptions, Door, Patch, RequestContext, Target, Written, attributes, scale_of,
-};
 
 impl Api {
     pub(super) async fn resource(
@@ -506,7 +506,7 @@ impl Api {
         let code = if created { StatusCode::CREATED } else { StatusCode::OK };
         let mut response = if written.record.revision() == Revision(0) {
             // Made up by a dry run: it has no version but the one that the client sent.
-            let mut object = crate::pipeline::shown(row, Object::clone(&written.record.object_once()));
+            let mut object = barque_pipeline::pipeline::shown(row, Object::clone(&written.record.object_once()));
             if created && !sent_version.is_empty() {
                 object.set(&["metadata", "resourceVersion"], json!(sent_version));
             } else {

@@ -5,6 +5,7 @@ use std::io::Write;
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::pipeline::encode_yaml;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -17,7 +18,6 @@ use serde_json::{Value, json};
 
 use super::negotiate::{Accepted, Format};
 use super::protobuf;
-use crate::pipeline::encode_yaml;
 
 /// Characters of all warnings of one answer; where there are more, each is cut
 /// short and what still does not fit is left out.

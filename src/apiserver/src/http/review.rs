@@ -10,6 +10,8 @@ use barque_api::selector::{FieldSelector, LabelSelector};
 use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
 use barque_api::{FieldError, Object, StatusError, names};
+use barque_pipeline::auth::{Attributes, Decision, User};
+use barque_pipeline::pipeline::{Heard, Target, name_kind};
 use barque_store::Snapshot;
 use http::{Response, StatusCode};
 use serde_json::{Map, Value, json};
@@ -21,8 +23,6 @@ use super::path::ResourcePath;
 use super::present::{encode, encode_unstored, partial};
 use super::resource::note;
 use super::respond::json_response;
-use crate::auth::{Attributes, Decision, User};
-use crate::pipeline::{Heard, Target, name_kind};
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 const AUTHENTICATION: &str = "authentication.k8s.io";

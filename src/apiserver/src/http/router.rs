@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::{Attributes, Decision, User};
+use barque_pipeline::pipeline::Pipeline;
 use barque_routes::{Pairs, Right, Route, Spec};
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use serde::Serialize;
 
 use super::own::{OwnAnswer, OwnPaths, OwnRequest};
-use crate::auth::{Attributes, Decision, User};
-use crate::pipeline::Pipeline;
 
 type Answer = Result<OwnAnswer, StatusError>;
 type Endpoint = Box<dyn Fn(OwnRequest, Pairs) -> BoxFuture<'static, Answer> + Send + Sync>;

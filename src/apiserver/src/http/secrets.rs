@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use barque_api::{Object, StatusError};
+use barque_pipeline::auth::{Attributes, Decision, User};
+use barque_pipeline::pipeline::{RequestContext, Target, Written};
 use barque_store::{Draft, Record, Revision};
 
 use super::Api;
-use crate::auth::{Attributes, Decision, User};
-use crate::pipeline::{RequestContext, Target, Written};
 
 pub(super) const SECRETS: &str = "secrets";
 /// It repeats the whole object, a Secret's values included.

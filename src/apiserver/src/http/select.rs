@@ -1,12 +1,13 @@
 //! Label and field selectors of a request.
 
-use barque_api::selector::{FieldSelector, LabelSelector};
-use barque_api::{Resource, StatusError};
-use barque_store::{ObjectName, Record, Scope};
 use std::sync::Arc;
 
+use barque_api::selector::{FieldSelector, LabelSelector};
+use barque_api::{Resource, StatusError};
+use barque_pipeline::pipeline::{shown, shown_locally};
+use barque_store::{ObjectName, Record, Scope};
+
 use super::query::ListOptions;
-use crate::pipeline::{shown, shown_locally};
 
 /// What a list or watch is limited to, besides the namespace.
 #[derive(Clone)]

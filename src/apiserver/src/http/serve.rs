@@ -8,8 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::fmt::rfc2822::DateTimePrinter;
+use barque_pipeline::auth::User;
+use barque_pipeline::auth::authn::user_of_certificate;
+use barque_pipeline::auth::token::jwt::MAX_TOKEN_BYTES;
+use barque_pki::front_proxy::Standing;
 use barque_revocation::{Credential, Monitor};
-pub use barque_tls::ServerTls;
+use barque_tls::ServerTls;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Request, StatusCode};
@@ -34,10 +38,6 @@ use super::leave::Departure;
 use super::limits::Slot;
 use super::stall::StallGuard;
 use super::{Api, PeerAddress, PeerProxy, PeerUser};
-use crate::auth::User;
-use crate::auth::authn::user_of_certificate;
-use crate::auth::front_proxy::Standing;
-use crate::auth::token::jwt::MAX_TOKEN_BYTES;
 use crate::options::ServerOptions;
 
 /// Pause after an accept that failed for want of resources.

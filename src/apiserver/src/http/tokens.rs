@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::audit;
+use barque_pipeline::auth::token::service_account::ServiceAccountTokens;
+use barque_pipeline::pipeline::Target;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 
@@ -14,9 +17,6 @@ use super::negotiate::Accepted;
 use super::present::encode_unstored;
 use super::resource::note;
 use super::respond::{add_warnings, json_response, text_response};
-use crate::audit;
-use crate::auth::token::service_account::ServiceAccountTokens;
-use crate::pipeline::Target;
 
 /// Audit annotation that names the token.
 const ISSUED: &str = "authentication.kubernetes.io/issued-credential-id";

@@ -10,6 +10,7 @@ use axum::body::Body;
 use barque_api::world::World;
 use barque_api::{StatusError, crd};
 use barque_faults::{Bug, Place};
+use barque_pipeline::pipeline::{Consistency, Pipeline, Target};
 use barque_store::{
     Event, EventKind, HistoryError, Key, Lookout, ObjectName, Record, Revision, Snapshot, View, WatchBatch,
 };
@@ -29,7 +30,6 @@ use super::pacing::Pacer;
 use super::present::Presenter;
 use super::query::ListOptions;
 use super::select::Selector;
-use crate::pipeline::{Consistency, Pipeline, Target};
 
 /// Longest life of a watch, whatever the client asks for.
 const MAX_WATCH_SECONDS: u64 = 86_400;

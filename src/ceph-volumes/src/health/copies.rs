@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use barque_admin::network::abridged;
-use barque_raft::majority;
+use barque_raft_model::majority;
 
 use super::record::{Daemon, PlacementGroups, Space, State};
 

@@ -1,9 +1,10 @@
 //! The released reader is the judge of the sealed configurations: same options, documents and errors.
 
+use barque_input::from_value;
 use barque_settings::{extensions, generations};
 use serde_json::{Value, json};
 
-use crate::{AgentConfig, AgentExtensions, Extensions, MasterConfig, Overlay, ServerConfig, Source, from_value};
+use crate::{AgentConfig, AgentExtensions, Extensions, MasterConfig, Overlay, ServerConfig, Source};
 
 const MACHINE: &str = "id: 1, name: m1, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
                        tls: {ca: a, certificate: b, key: c}";

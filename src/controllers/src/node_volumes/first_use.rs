@@ -4,7 +4,7 @@
 
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::jiff::Timestamp;
-pub use barque_api::node_volumes::{UNUSED, shows_use};
+use barque_api::node_volumes::{UNUSED, shows_use};
 use barque_runtime::{ObjectName, ReconcileContext, Record, Snapshot, Write};
 use serde_json::json;
 

@@ -3,14 +3,13 @@
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::PersistentVolumeClaimSpec;
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
-use barque_api::node_volumes::{DIRECTORY, ENFORCE_SIZE, FINALIZER, NODE, PROVISIONER};
+use barque_api::node_volumes::{DIRECTORY, ENFORCE_SIZE, FINALIZER, NODE, PROVISIONER, UNUSED};
 use barque_api::volume_import::Import;
 use barque_api::volume_restore::{self, Phase, Restore, SOURCE_GROUP, SOURCE_KIND};
 use barque_runtime::{EventNote, EventType, Reconcile, ReconcileContext, Snapshot};
 use serde_json::{Value, json};
 
 use super::NODES;
-use super::first_use::UNUSED;
 use crate::binder::{CLAIMS, Claim, PROVISIONED_BY, SELECTED_NODE, VOLUMES, note, patched};
 use crate::indexes::Typed;
 use crate::patch;

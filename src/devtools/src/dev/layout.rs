@@ -5,20 +5,20 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use barque_admin::kubeconfig::{self, Endpoint};
-use barque_agent::Options;
-use barque_agent::options::{RuntimeOptions, SimulatedOptions, Tls};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_chaos::hosts::{Bed, WATCHDOG};
 use barque_chaos::network::Network;
 use barque_config::cluster_settings::{self, seed_new_cluster};
 use barque_config::{
     ApiConfig, ClusterConfig, ConnectionsConfig, FrontProxyConfig, MasterConfig, MasterOverlay, MemberConfig,
-    NodeConfig, ServerConfig, ServicesConfig, TlsConfig,
+    ServerConfig, ServicesConfig, TlsConfig,
 };
+use barque_model::member::MemberRole;
+use barque_node::NodeConfig;
+use barque_node::options::{Options, RuntimeOptions, SimulatedOptions, Tls};
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::pidfile::{self, PidFile, PidFileError};
 use barque_process::{errln, files};
-use barque_raft::MemberRole;
 use serde_json::{Value, json};
 
 use super::exposure::Exposure;
@@ -153,7 +153,7 @@ impl Layout {
         }
         let keys = directory.join(ENCRYPTION_KEYS);
         if !keys.exists() {
-            files::write_secret(&keys, barque_raft::KeyRing::new_line().as_bytes())?;
+            files::write_secret(&keys, barque_raft_model::vault::KeyRing::new_line().as_bytes())?;
         }
         let port = |offset: u16| args.base_port.checked_add(offset).ok_or(DevError::Ports { base: args.base_port });
         let proxy = SocketAddr::new(LOOPBACK, port(0)?);

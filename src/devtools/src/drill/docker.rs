@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_agent::AgentError;
 use barque_agent::containers::{Container, Containers, Settings};
-use barque_agent::options::DEFAULT_DOCKER_SOCKET;
 use barque_chaos::Fault;
 use barque_drill::{DrillError, Master};
+use barque_node::options::DEFAULT_DOCKER_SOCKET;
 use barque_process::errors;
+use barque_settings::AgentError;
 use futures::future::join_all;
 use tokio::time::Instant;
 

@@ -5,8 +5,7 @@ mod dev_place;
 mod docker;
 mod docker_place;
 
-use barque_drill::{Drill, Place, Prompt};
-pub use barque_drill::{DrillArgs, DrillError, ExtendedDrillArgs, Fault};
+use barque_drill::{Drill, DrillError, ExtendedDrillArgs, Place, Prompt};
 use dev_place::DevPlace;
 use docker_place::DockerPlace;
 

@@ -2,7 +2,7 @@
 
 use std::num::NonZero;
 
-use super::report::Finding;
+use barque_admin::checks::Finding;
 
 /// What a role needs for itself, without any Pod.
 #[derive(Debug, Clone, Copy)]

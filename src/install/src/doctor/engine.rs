@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use barque_admin::checks::Finding;
 use serde_json::Value;
-
-use super::report::Finding;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

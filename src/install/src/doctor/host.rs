@@ -1,11 +1,11 @@
 //! Checks of an installed node's links, routes and firewalls.
 
-use barque_agent::Options;
+use barque_admin::checks::Finding;
 use barque_network::host::{self, Problem};
 use barque_network::topology::Topology;
+use barque_node::options::Options;
 
 use super::network::firewall::denies_input;
-use super::report::Finding;
 use crate::program::run;
 
 /// What the agent cannot repair, and what a firewall does not cover.

@@ -2,10 +2,9 @@
 
 use std::net::IpAddr;
 
+use barque_admin::checks::Finding;
 use barque_network::host::listeners::{Listener, Owner};
 use barque_network::records::Protocol;
-
-use super::report::Finding;
 
 /// The check's name.
 pub(crate) const CHECK: &str = "ingress";
@@ -63,9 +62,10 @@ fn judge(listeners: &[Listener], address: Option<IpAddr>, has_joined: bool) -> V
 
 #[cfg(test)]
 mod tests {
+    use barque_admin::checks::Report;
     use barque_network::host::listeners::{Container, foreign};
 
-    use super::super::report::{Level, Report};
+    use super::super::report::Level;
     use super::*;
 
     #[test]

@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use barque_admin::checks::Finding;
 use barque_process::errors::chain;
 use tokio::time::Instant;
 
 use super::engine::Engine;
-use super::report::Finding;
 use crate::detect;
 use crate::program::{ProgramError, run};
 

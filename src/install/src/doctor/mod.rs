@@ -18,25 +18,25 @@ mod wireguard;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use barque_admin::checks::{Finding, Report};
 use barque_admin::join::ClusterNetworks;
+use barque_admin::paths::{MASTER_DIR, NODE_DATA, NODE_DIR};
 use barque_admin::remote::Remote;
 use barque_admin::routes::GetFullStatus;
-use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
+use barque_model::member::MemberRole;
+use barque_node::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
 use barque_process::errors::chain;
 use barque_process::{err, pidfile};
-use barque_raft::MemberRole;
 use futures::future::join_all;
 
 use self::network::PodNetwork;
 use self::ports::Joiner;
-
 use self::report::Level;
 pub(crate) use self::report::Preflight;
-pub use self::report::{Finding, Report};
 pub use self::watchdog_trial::{WatchdogTest, WatchdogTestError};
 use crate::addresses::Reach;
 use crate::error::Error;
-use crate::installed::{Installed, MASTER_DIR, NODE_DATA, NODE_DIR};
+use crate::installed::Installed;
 use crate::invitation::Invitation;
 use crate::master::{Identity, Place};
 use crate::systemd::{self, Unit};
@@ -81,7 +81,7 @@ impl NodeTarget {
         Self { data_dir, listen, docker_socket: Some(DEFAULT_DOCKER_SOCKET.to_owned()) }
     }
 
-    fn of(options: &barque_agent::Options) -> Self {
+    fn of(options: &barque_node::options::Options) -> Self {
         let docker_socket = match &options.runtime {
             RuntimeOptions::Docker(docker) => Some(docker.socket.clone()),
             RuntimeOptions::Simulated(_) => None,
@@ -288,7 +288,10 @@ pub async fn examine(
     let minimums = [target.master.is_some().then_some(member), target.node.is_some().then_some(capacity::NODE)];
     report.findings.push(capacity::check(&minimums.into_iter().flatten().collect::<Vec<_>>()));
     if let Some(node) = target.node.as_ref().filter(|node| node.docker_socket.is_some()) {
-        let unjoined = barque_agent::Options { data_dir: node.data_dir.clone(), ..barque_agent::Options::default() };
+        let unjoined = barque_node::options::Options {
+            data_dir: node.data_dir.clone(),
+            ..barque_node::options::Options::default()
+        };
         report.findings.push(watchdog::check(installed.node.as_ref().unwrap_or(&unjoined)));
         let is_encrypted =
             barque_agent::stored_topology(&node.data_dir).is_some_and(|it| it.settings.encryption().is_some());

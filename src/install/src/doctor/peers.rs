@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use barque_admin::checks::Finding;
 use barque_admin::network::abridged;
 use barque_admin::routes::{GetCa, Route};
 use barque_api::k8s_openapi::jiff::Timestamp;
@@ -14,8 +15,6 @@ use barque_network::topology::{Topology, gateway};
 use futures::StreamExt;
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::time::{Instant, timeout};
-
-use super::report::Finding;
 
 /// Allows for two retransmissions.
 const TIMEOUT: Duration = Duration::from_secs(4);

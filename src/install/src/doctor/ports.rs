@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::call::{CallError, Options};
+use barque_admin::checks::{Finding, Report};
 use barque_admin::messages::Entrant;
 use barque_admin::ports::{MemberPorts, PortCheck, PortReport};
 use barque_admin::routes::CheckJoinPorts;
@@ -21,7 +22,6 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::peers;
-use super::report::{Finding, Report};
 use crate::addresses::Reach;
 use crate::detect;
 use crate::error::Error;
@@ -67,7 +67,7 @@ impl Joiner<'_> {
         if let Some(place) = self.master {
             let listen = place.cluster_listen;
             ports.push(Port { listen, addresses: vec![at(self.address, listen)?], is_cluster_port: true });
-            // The address that `barque_server::announce::client_url` will publish.
+            // The address that `barque_master::announce::client_url` will publish.
             let listen = place.api_listen;
             let host = if !listen.ip().is_unspecified() {
                 listen.ip().to_string()

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::report::Finding;
+use barque_admin::checks::Finding;
+
 use crate::program::{ProgramError, run};
 
 const CHECK: &str = "rbd";

@@ -1,7 +1,7 @@
 //! Turns failed checks into the error that stops an installation.
 
 pub(super) use barque_admin::checks::Level;
-pub use barque_admin::checks::{Finding, Report};
+use barque_admin::checks::Report;
 
 use crate::error::Error;
 

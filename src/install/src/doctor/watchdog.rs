@@ -1,9 +1,8 @@
 //! Whether the node can fence Pods that opt in to automatic failover.
 
-use barque_agent::Options;
+use barque_admin::checks::Finding;
+use barque_node::options::Options;
 use barque_watchdog::{Directory, Unusable};
-
-use super::report::Finding;
 
 const PROVE: &str = "drain the node and run `barque doctor --test-watchdog`, which resets the machine";
 const RELEASE: &str = "if that is systemd, set RuntimeWatchdogSec=0 and reboot: see docs/operate/fencing.md";

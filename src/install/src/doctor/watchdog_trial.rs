@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use barque_agent::containers::Containers;
 use barque_agent::docker::labels;
-use barque_agent::options::RuntimeOptions;
-use barque_agent::{AgentError, Options, pods_with_mounted_namespaces};
+use barque_agent::pods_with_mounted_namespaces;
+use barque_node::options::{Options, RuntimeOptions};
 use barque_process::pidfile;
+use barque_settings::AgentError;
 use barque_watchdog::{Directory, Survived};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};

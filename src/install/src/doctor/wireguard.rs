@@ -1,7 +1,8 @@
 //! Whether a node can encrypt the Pod network.
 
+use barque_admin::checks::Finding;
+
 use super::machine::has_driver;
-use super::report::Finding;
 use crate::program::run;
 
 const CHECK: &str = "wireguard";
@@ -37,7 +38,9 @@ fn judge(is_enabled: bool, has_wg: bool, has_module: Option<bool>, has_fallback:
 
 #[cfg(test)]
 mod tests {
-    use super::super::report::{Level, Report};
+    use barque_admin::checks::Report;
+
+    use super::super::report::Level;
     use super::*;
 
     #[test]

@@ -7,14 +7,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use barque_admin::join::ClusterNetworks;
+use barque_admin::paths::{MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
 use barque_config::{PodNetworksConfig, ServerConfig, ServicesConfig};
+use barque_model::member::MemberRole;
 use barque_process::files;
-use barque_raft::MemberRole;
 use serde_json::json;
 
 use super::Request;
 use crate::error::Error;
-use crate::installed::{Installed, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
+use crate::installed::Installed;
 use crate::master::Place;
 use crate::program::quoted;
 use crate::{detect, node};

@@ -4,17 +4,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use barque_admin::document::Document;
+use barque_admin::paths::{MASTER_CONFIG, MASTER_DIR};
 use barque_api::world::World;
+use barque_certificates::kubeconfigs;
 use barque_config::{ConfigError, ServerConfig};
+use barque_master::announce;
+use barque_model::member::MemberRole;
 use barque_pki::{Authority, PkiError, Subject, inspect};
 use barque_process::{errln, files, outln};
-use barque_raft::MemberRole;
-use barque_server::{announce, kubeconfigs};
 use serde_json::json;
 
 use super::edit;
 use crate::error::Error;
-use crate::installed::{MASTER_CONFIG, MASTER_DIR};
 use crate::master::Identity;
 use crate::{detect, systemd};
 

@@ -88,7 +88,7 @@ fn other_masters(installed: &Installed, config: &ServerConfig) -> Vec<String> {
     if let (Some(directory), Some(ca)) = (config.tls.ca.parent(), installed.ca()) {
         urls.extend(kubeconfig::masters(&kubeconfig::beside(directory), &ca));
     }
-    let own = barque_server::announce::client_url(config);
+    let own = barque_master::announce::client_url(config);
     // A machine that responds at the former address may be the original of this one.
     urls.retain(|url| Some(url) != own.as_ref() || !detect::is_here(&host(url)));
     urls.sort();

@@ -15,17 +15,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use barque_admin::paths::NODE_DIR;
 use barque_admin::remote::Remote;
 use barque_config::ServerConfig;
+use barque_master::announce;
+use barque_model::member::MemberRole;
 use barque_network::addresses::is_public;
 use barque_process::outln;
-use barque_raft::MemberRole;
-use barque_server::announce;
 use futures::future::join_all;
 
 use crate::addresses::{Reach, add_name};
 use crate::error::Error;
-use crate::installed::{Installed, NODE_DIR};
+use crate::installed::Installed;
 use crate::invitation::Invitation;
 use crate::master::Identity;
 use crate::{api, detect, ready, systemd};
@@ -78,7 +79,11 @@ impl Pending {
     }
 
     /// As [`ready::node`], and the Node has its address and zone.
-    pub async fn node_is_ready(&self, options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
+    pub async fn node_is_ready(
+        &self,
+        options: &barque_node::options::Options,
+        masters: &[Remote],
+    ) -> Result<(), String> {
         let address = self.address.as_ref().and_then(|it| it.parse::<IpAddr>().ok());
         ready::node_at(
             options,

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use barque_admin::bootstrap::RequestError;
 use barque_admin::join::NodeAdmitted;
+use barque_admin::paths::{NODE_CONFIG, NODE_DIR};
 use barque_admin::remote::RemoteError;
-use barque_agent::Options;
 use barque_agent::node::ZONE;
-use barque_agent::session::masters::{SAVED_MASTERS, last_known};
 use barque_network::addresses::can_be_external;
+use barque_node::masters::{SAVED_MASTERS, last_known};
+use barque_node::options::Options;
 use barque_process::errors::chain;
 use barque_process::{errln, files, outln};
 use serde_json::json;
 
 use super::edit;
 use crate::error::Error;
-use crate::installed::{NODE_CONFIG, NODE_DIR};
 use crate::invitation::Invitation;
 use crate::master::Identity;
 use crate::{api, detect, systemd};

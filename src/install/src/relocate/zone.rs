@@ -5,9 +5,9 @@
 
 use barque_admin::remote::Remote;
 use barque_admin::routes::{ReleaseRestartLock, TakeRestartLock};
-use barque_agent::Options;
 use barque_agent::node::ZONE;
 use barque_config::ServerConfig;
+use barque_node::options::Options;
 use barque_process::errors::chain;
 use barque_process::{errln, pidfile};
 use reqwest::Method;
@@ -30,7 +30,7 @@ impl RestartLock {
             return Ok(None);
         }
         let refused = |why: &str| Error::Preflight(format!("another zone needs a restart of this master: {why}"));
-        let url = barque_server::announce::client_url(config);
+        let url = barque_master::announce::client_url(config);
         let admin = url.map_or(Ok(None), |url| api::as_admin(config, &url))?.ok_or_else(|| {
             refused("without the CA key it cannot ask whether that is safe, which `barque cluster status` shows")
         })?;

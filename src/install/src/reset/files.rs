@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use barque_agent::session::masters::SAVED_MASTERS;
 use barque_backup::BackupName;
+use barque_node::masters::SAVED_MASTERS;
 
 use crate::error::Error;
 

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use barque_admin::network::abridged;
 use barque_admin::pace::Pace;
+use barque_admin::paths::{MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
 use barque_agent::docker::teardown;
-use barque_agent::options::RuntimeOptions;
 use barque_api::legacy;
+use barque_node::options::RuntimeOptions;
 use barque_process::errors::chain;
 use barque_process::{errln, outln, pidfile};
 use nix::sys::signal::{Signal, kill};
@@ -25,7 +26,7 @@ use tokio::time::Instant;
 use self::cluster::Cluster;
 use self::machine::Machine;
 use crate::error::Error;
-use crate::installed::{Installed, MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
+use crate::installed::Installed;
 use crate::{detect, needrestart, systemd};
 
 /// As `TimeoutStopSec` of the units.
@@ -314,7 +315,7 @@ impl Plan {
     }
 
     /// Returns the command that is left to the operator, if any.
-    async fn delete_node(&self, node: &barque_agent::Options, containers_removed: bool) -> Option<String> {
+    async fn delete_node(&self, node: &barque_node::options::Options, containers_removed: bool) -> Option<String> {
         let name = &node.node_name;
         let command = format!("kubectl delete node {name}  # unless another machine has taken that name");
         if barque_agent::is_copy(&node.data_dir) {
@@ -359,7 +360,7 @@ impl Plan {
     }
 
     /// Whether the containers are known to be gone.
-    async fn clean_node(&self, node: &barque_agent::Options) -> Result<bool, Error> {
+    async fn clean_node(&self, node: &barque_node::options::Options) -> Result<bool, Error> {
         let Some(socket) = self.docker_socket() else { return Ok(true) };
         outln!("Removing containers, mounts, firewall rules and links");
         // Either file may be lost.
@@ -474,7 +475,7 @@ mod tests {
             is_last_master: false,
             is_duplicate: false,
         };
-        let node = barque_agent::Options { node_name: "n1".into(), ..barque_agent::Options::default() };
+        let node = barque_node::options::Options { node_name: "n1".into(), ..barque_node::options::Options::default() };
         assert!(plan.delete_node(&node, false).await.unwrap().starts_with("# Containers may still run on n1"));
         assert!(plan.delete_node(&node, true).await.unwrap().starts_with("kubectl delete node n1 "));
     }

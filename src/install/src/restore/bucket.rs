@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
-use barque_backup::{Bucket, S3Config, S3Error};
+use barque_backup::{Bucket, S3Error};
 use barque_config::BackupConfig;
 use barque_process::files;
+use barque_settings::S3Config;
 use serde_json::{Value, json};
 
 use super::source::{Credentials, Opened, split, variable};

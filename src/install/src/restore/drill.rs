@@ -10,9 +10,9 @@ use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::StreamBackup;
 use barque_api::world::World;
 use barque_config::ServerConfig;
-use barque_server::replica;
-use barque_server::restore::IsolatedApi;
-use barque_server::volume_backups::RestorePlan;
+use barque_master::replica;
+use barque_restore::IsolatedApi;
+use barque_volume_backups::RestorePlan;
 use serde::Serialize;
 use tokio::time::Instant;
 

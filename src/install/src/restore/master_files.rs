@@ -4,15 +4,17 @@ use std::path::Path;
 
 use barque_api::world::World;
 use barque_backup::Bundle;
+use barque_cluster_settings::read_settings;
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{MasterConfig, ServerConfig, from_value};
+use barque_config::{MasterConfig, ServerConfig};
+use barque_input::from_value;
+use barque_master::policy_files;
+use barque_model::member::MemberRole;
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
 use barque_pki::{Authority, CertificatePaths, SERVICE_ACCOUNT_KEY, Subject};
 use barque_process::files;
 use barque_raft::recovery::RecoveryError;
-use barque_raft::{Member, MemberRole};
-use barque_server::cluster_settings::read_settings;
-use barque_server::policy_files;
+use barque_raft_model::options::Member;
 use barque_store::MasterId;
 use serde_json::{Value, json};
 

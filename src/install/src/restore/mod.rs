@@ -15,17 +15,19 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use barque_admin::call::Options;
+use barque_admin::checks::Report;
+use barque_admin::paths::MASTER_CONFIG;
 use barque_api::Object;
 use barque_api::world::World;
 use barque_config::cluster_settings::read_effective;
 use barque_config::{PoolConfig, ServerConfig};
+use barque_controllers::is_absent_since_restore;
+use barque_master::replica;
+use barque_model::member::MemberRole;
 use barque_pki::certificates::have_one_in_common;
 use barque_process::{files, out, outln};
-use barque_raft::{Member, MemberRole};
-use barque_server::replica;
-use barque_server::restore::{
-    dial_out_nodes, foreign_nodes, is_absent_since_restore, responding_nodes, running_master,
-};
+use barque_raft_model::options::Member;
+use barque_restore::{dial_out_nodes, foreign_nodes, responding_nodes, running_master};
 use barque_store::Snapshot;
 use reqwest::Method;
 use serde_json::json;
@@ -34,13 +36,11 @@ pub use self::drill::{DrillOutcome, Rehearsal, run_drill};
 pub use self::source::Credentials;
 use self::source::Opened;
 pub use self::volumes::{PlanOptions, ReadVolume};
-use crate::api;
 pub use crate::compat::{rehearse, rehearse_with_plan, rehearse_with_volumes, write, write_with_plan};
 use crate::doctor::Preflight as _;
-use crate::doctor::{self, Report};
 use crate::error::Error;
-use crate::installed::MASTER_CONFIG;
 use crate::master::{self, Identity, PKI, Place};
+use crate::{api, doctor};
 
 /// In `pki`, with the source, until the restore is complete.
 const MARKER: &str = "restoring";
@@ -136,7 +136,7 @@ pub async fn write_master(
             ),
         );
     }
-    if let Some(hint) = barque_server::adoption_hint(backup.objects.snapshot()).filter(|_| !plan.is_copy) {
+    if let Some(hint) = barque_ceph_volumes::adoption_hint(backup.objects.snapshot()).filter(|_| !plan.is_copy) {
         preview.add("volumes", false, hint);
     }
     out!("{preview}{volumes}");
@@ -157,7 +157,7 @@ pub async fn write_master(
     }
     if !survivors.is_empty() {
         outln!("Surviving nodes: {}. They keep their Pods; run on each:", listed(&survivors));
-        let url = barque_server::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
+        let url = barque_master::announce::client_url(&config).unwrap_or_else(|| identity.address.clone());
         outln!("  sudo barque install --server {url}");
     }
     if !unprobed.is_empty() {
@@ -182,7 +182,7 @@ pub async fn write_master(
 /// Deletes the Nodes that the restore on this machine has found absent, and so declares their machines off.
 pub async fn delete_absent_nodes(place: &Place) -> Result<(), Error> {
     let config = read_effective(&place.dir.join(MASTER_CONFIG))?;
-    let url = barque_server::announce::client_url(&config).unwrap_or_default();
+    let url = barque_master::announce::client_url(&config).unwrap_or_default();
     let admin = api::as_admin(&config, &url)?.ok_or(Error::NeedsToken("a master without the CA key"))?;
     let list = admin.json(Method::GET, "/api/v1/nodes", None).await?;
     let nodes = list["items"].as_array().into_iter().flatten().filter_map(|it| Object::from_value(it.clone()).ok());

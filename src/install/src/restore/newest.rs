@@ -8,7 +8,7 @@ use std::path::Path;
 use barque_backup::{BackupName, Bundle};
 use barque_config::BackupConfig;
 use barque_process::errors::chain;
-use barque_raft::backup::Header;
+use barque_raft_model::backup::Header;
 
 use super::source::{self, Credentials, Fetched, Opened};
 use crate::error::Error;

@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, S3Config, Stored, Unsealed};
+use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, Stored, Unsealed};
 use barque_process::run::Run;
 use barque_process::{err, errln, files};
-use barque_raft::Epoch;
-use barque_raft::backup::{Header, Reader};
-use barque_server::restore::{Objects, Preview, Target};
+use barque_raft_model::backup::{Header, Reader};
+use barque_raft_model::epoch::Epoch;
+use barque_restore::{Objects, Preview, Target};
+use barque_settings::S3Config;
 use tempfile::TempDir;
 
 use crate::error::Error;

@@ -6,8 +6,8 @@ use std::fmt;
 use barque_admin::volume_backups::VolumeBackup;
 use barque_api::world::World;
 use barque_raft::recovery::RecoveryError;
-use barque_server::volume_backups::{PlanRequest, RestorePlan};
 use barque_store::tables::DecodeError;
+use barque_volume_backups::{PlanRequest, RestorePlan};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
-use barque_agent::options::{RuntimeOptions, SimulatedOptions};
-use barque_agent::{Agent, AgentError};
-use barque_config::{ConfigError, NodeConfig, Source};
+use barque_agent::Agent;
+use barque_config::{ConfigError, Source};
+use barque_node::NodeConfig;
+use barque_node::options::{RuntimeOptions, SimulatedOptions};
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{parent, shutdown};
+use barque_settings::AgentError;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 

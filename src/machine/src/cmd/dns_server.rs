@@ -4,7 +4,8 @@ use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use barque_config::{LogConfig, NodeConfig};
+use barque_config::LogConfig;
+use barque_node::NodeConfig;
 use barque_process::parent;
 use clap::Args;
 use tokio_util::sync::CancellationToken;

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use barque_admin::paths::MASTER_CONFIG;
+use barque_client::shared::remedy::quoted;
 use barque_install::config_file::Detail;
-use barque_install::installed::MASTER_CONFIG;
 use barque_install::master::{self, Identity, Place};
 use barque_install::{Error, restore};
 use barque_process::outln;
@@ -14,7 +15,6 @@ use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init_network::NetworkArgs;
 use crate::cmd::reach_flags::ExternalFlag;
 use crate::cmd::restore_flags::RestoreFlags;
-use barque_client::shared::remedy::quoted;
 
 /// Options of `barque init`.
 #[derive(Debug, Args)]
@@ -107,14 +107,14 @@ pub async fn run(args: &InitArgs) -> Result<(), Error> {
 mod tests {
     use std::path::Path;
 
+    use barque_client::Invocation;
     use barque_config::ServerConfig;
-    use barque_raft::MemberRole;
-    use barque_server::replica;
+    use barque_master::replica;
+    use barque_model::member::MemberRole;
 
     use super::*;
     use crate::cli::{Cli, Command};
     use crate::cmd::server::ServerArgs;
-    use barque_client::Invocation;
 
     fn init(directory: &Path, more: &[&str]) -> Result<(), Error> {
         let dir = directory.join("etc").display().to_string();
@@ -153,7 +153,7 @@ mod tests {
         let config = crate::cmd::server::configuration(args).unwrap();
         assert_eq!((config.id, config.zone.as_str(), config.role()), (1, "a", MemberRole::Voter));
         assert_eq!(config.cluster.advertise.as_deref(), Some("10.0.0.1:6444"));
-        let url = barque_server::announce::client_url(&config);
+        let url = barque_master::announce::client_url(&config);
         assert_eq!(url.as_deref(), Some("https://10.0.0.1:6443"), "the certificate names no other address");
         assert_eq!(config.pod_networks, barque_config::PodNetworksConfig::vxlan());
         assert!(config.members.is_empty(), "one that lost its data would found another cluster");

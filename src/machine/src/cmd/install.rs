@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use barque_install::installed::{MASTER_DATA, MASTER_DIR, NODE_DATA};
+use barque_admin::paths::{MASTER_DATA, MASTER_DIR, NODE_DATA};
 use barque_install::invitation::Invitation;
 use barque_install::master::Place;
 use barque_install::{Error, install, node, restore};

@@ -1,8 +1,9 @@
 //! `barque join`: writes the files of a master that joins a cluster.
 
+use barque_admin::paths::MASTER_CONFIG;
+use barque_client::shared::remedy::quoted;
 use barque_install::Error;
 use barque_install::config_file::Detail;
-use barque_install::installed::MASTER_CONFIG;
 use barque_install::invitation::Invitation;
 use barque_install::master::{self, Identity, Place};
 use barque_process::{errln, outln};
@@ -11,7 +12,6 @@ use clap::Args;
 use crate::cmd::doctor::PreflightArgs;
 use crate::cmd::init::PlaceArgs;
 use crate::cmd::reach_flags::ExternalFlag;
-use barque_client::shared::remedy::quoted;
 
 /// Options of `barque join`.
 #[derive(Debug, Args)]

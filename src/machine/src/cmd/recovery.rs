@@ -5,23 +5,28 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use barque_api::world::World;
+use barque_ceph_volumes::adoption_hint;
+use barque_client::shared::output::Output;
+use barque_client::shared::remedy::quoted;
+use barque_client::shared::{self, CommandError};
 use barque_config::{ConfigError, ServerConfig};
+use barque_master::error::ServerError;
+use barque_master::replica;
 use barque_process::errors::chain;
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{err, errln, files, out, outln};
-use barque_raft::backup::BackupError;
+use barque_raft::Superseded;
 use barque_raft::recovery::{self, Inspection, Later, Plan, RecoveryError};
-use barque_raft::{Epoch, KeyRing, Member, Superseded, Vault};
-use barque_server::restore::{LastSeen, Objects, Target, running_master};
-use barque_server::{ServerError, adoption_hint, replica};
+use barque_raft_model::backup::BackupError;
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::options::Member;
+use barque_raft_model::vault::{KeyRing, Vault};
+use barque_restore::{LastSeen, Objects, Target, running_master};
 use barque_store::{EventKind, MasterId, Revision};
 use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cmd::server::{self, ServerArgs};
-use barque_client::shared::output::Output;
-use barque_client::shared::remedy::quoted;
-use barque_client::shared::{self, CommandError};
 
 /// Entries that are printed at most.
 const MAX_PRINTED: usize = 100;

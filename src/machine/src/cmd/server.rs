@@ -4,11 +4,11 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use barque_cluster_settings::Reload;
 use barque_config::cluster_settings::{self, ClusterSettings};
 use barque_config::{ConfigError, MasterConfig, ServerConfig, Source};
+use barque_master::error::ServerError;
 use barque_process::outln;
-use barque_server::ServerError;
-use barque_server::cluster_settings::Reload;
 use clap::Args;
 
 use crate::logging;
@@ -111,7 +111,7 @@ fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(Master
         config.base = with_flags(config.base, args)?;
         // A block that earlier releases ignored may name a file that is gone.
         if args.check || source.has_repeats() {
-            barque_server::policy_files::check_all(&config, args.check)?;
+            barque_master::policy_files::check_all(&config, args.check)?;
         }
         Ok((config, overridden))
     })

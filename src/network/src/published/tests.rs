@@ -1,12 +1,13 @@
 //! Services, policies and listeners in; rules, proxied ports and gaps out.
 
+use barque_model::load_balancer::CONDITION;
 use barque_model::published::LOOPBACK_PORTS;
 use barque_model::typed::from_value;
 use rtnetlink::packet_route::address::AddressAttribute;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::balancer::{CONDITION, NODE_ADDRESSES, node_addresses_message};
+use crate::balancer::{NODE_ADDRESSES, node_addresses_message};
 use crate::host::listeners::Report;
 use crate::rules::{Ruleset, Site};
 use crate::services::SERVICE_NAME;

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use barque_model::pod_network::WireGuard;
 use ipnet::IpNet;
 
 use super::device::{Device, Entry};
 use super::state::{Clear, Key};
 use crate::dead_peers::DeadPeers;
-use crate::records::{Peer, PeerState, PublicKey, WireGuard};
+use crate::records::{Peer, PeerState, PublicKey};
 use crate::topology::{Mesh, Plan, Topology};
 
 /// How long a handshake counts: a session's 180 s, the pause until a keepalive

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs};
 
+use barque_model::pod_network::WireGuard;
 use barque_process::files;
 use serde::{Deserialize, Serialize};
 
 use crate::NetworkError;
-use crate::records::{PublicKey, WireGuard};
+use crate::records::PublicKey;
 use crate::topology::{Plan, Topology};
 
 /// The peers that may use clear text, each with the time of its first handshake. It only shrinks.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
+use barque_model::pod_network::WireGuard;
 use serde_json::json;
 
 use super::device::{Device, Entry, Update};
 use super::mesh::{Silences, View};
 use super::state::{Key, State, StateFile, inherit};
 use crate::dead_peers::DeadPeers;
-use crate::records::{PublicKey, WireGuard};
+use crate::records::PublicKey;
 use crate::topology::{Host, Interface, Plan, Tag, Topology};
 
 const PERIOD: i64 = 3_000;

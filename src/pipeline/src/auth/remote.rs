@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_kubeconfig::{Kubeconfig, SelectError};
+use barque_outbound::{CallLimits, ClientIdentity, OutboundError, Trust};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
@@ -13,7 +14,7 @@ use http_body_util::Full;
 use reqwest::Url;
 use serde_json::{Map, Value};
 
-use crate::outbound::{CallLimits, ClientConfig, ClientIdentity, Outbound, OutboundError, Trust};
+use crate::outbound::{ClientConfig, Outbound};
 
 /// Longest wait for an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
+use barque_outbound::{OutboundError, Trust};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
 use serde_json::Value;
 
-use super::{HostPort, Location, OutboundError, Peer, Trust};
+use super::{HostPort, Location, Peer};
 
 /// Port of a Service when the reference names none.
 const DEFAULT_SERVICE_PORT: u16 = 443;

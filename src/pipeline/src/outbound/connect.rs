@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use barque_api::networks::Network;
+use barque_outbound::OutboundError;
 use barque_store::Store;
 use futures::FutureExt as _;
 use http::Uri;
@@ -28,7 +29,7 @@ use super::race::first_success;
 use super::resolve::{ServicePort, endpoints};
 use super::route::{NoRoute, Route, Router};
 use super::tunnel::Tunnel;
-use super::{Endpoint, HostPort, Location, OutboundError, PodDialer, PodPort};
+use super::{Endpoint, HostPort, Location, PodDialer, PodPort};
 
 /// How long one address may take to answer a dial.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);

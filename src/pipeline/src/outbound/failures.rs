@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::sync::Weak;
 use std::time::Duration;
 
+use barque_outbound::OutboundError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{ClientConfig, OutboundError};
+use super::ClientConfig;
 
 const MAX_WEBHOOKS: usize = 256;
 /// Only a real call shows that bad responses have ended. One counts for this long, which notifies nobody.
@@ -89,8 +90,9 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
+    use barque_outbound::Trust;
+
     use super::*;
-    use crate::outbound::Trust;
 
     /// Whether the failure stands after probes, each so many seconds after it.
     fn stands(error: &OutboundError, probes: &[(u64, bool)]) -> bool {

@@ -28,11 +28,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use api_service::{API_SERVICES, aggregated_by};
 use arc_swap::ArcSwapOption;
 use barque_api::networks::Network;
-use barque_outbound::{Proxies, client_config, client_with};
+use barque_outbound::{CallLimits, ClientIdentity, OutboundError, Proxies, Trust, client_config, client_with};
 use barque_store::Store;
 use bytes::Bytes;
+pub use config::{ClientConfig, decode_bundle};
+use connect::{Connector, PodAccess};
 use futures::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode, Uri};
@@ -43,15 +46,9 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
-use tokio_rustls::TlsConnector;
-
-pub use api_service::{API_SERVICES, aggregated_by};
-pub use barque_outbound::{CallLimits, ClientIdentity, OutboundError, SharedIdentity, Trust};
-pub use config::{ClientConfig, decode_bundle};
 pub use resolve::{Endpoint, HostPort, PodRef, ServicePort, endpoints, resolve};
+use tokio_rustls::TlsConnector;
 pub use tunnel::{FromPort, PodDialer, PodPort};
-
-use connect::{Connector, PodAccess};
 
 /// Peers whose connections are kept, at most; the one unused for longest goes.
 const MAX_PEERS: usize = 256;

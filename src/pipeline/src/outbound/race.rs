@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use barque_outbound::OutboundError;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-
-use super::OutboundError;
 
 /// Returns the first success, or else the earliest error. Each attempt starts
 /// when an earlier one fails or `stagger` has passed.

@@ -5,10 +5,10 @@
 //! messages are those of `k8s.io/apiserver/pkg/util/proxy`.
 
 use barque_api::Object;
+use barque_outbound::OutboundError;
 use barque_store::Snapshot;
 use serde_json::Value;
 
-use super::OutboundError;
 use super::route::find_pod;
 
 /// Storage names.

@@ -1,13 +1,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_outbound::{CallLimits, OutboundError};
 use barque_store::Store;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{Empty, Full};
 use serde_json::{Value, json};
 
-use super::{CallLimits, ClientConfig, JsonCaller, Outbound, OutboundError};
+use super::{ClientConfig, JsonCaller, Outbound};
 use crate::testing::Cluster;
 use crate::testing::server::{bomb, server, small_maps};
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use barque_api::patch::PatchType;
 use barque_api::service_addresses::NODE_PORTS;
 use barque_api::{Reason, StatusError};
 use barque_runtime::{Client, EventSource, Write, WriteKind};
@@ -12,7 +13,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 
 use super::template::Item;
-use super::{DeleteOptions, Door, Patch, PatchType, Pipeline, Propagation, RequestContext, Target, Written, actors};
+use super::{DeleteOptions, Door, Patch, Pipeline, Propagation, RequestContext, Target, Written, actors};
 
 /// Writes of one `write_all` that are under way at once; the store commits
 /// them together.

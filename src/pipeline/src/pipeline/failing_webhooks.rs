@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_outbound::CallLimits;
 use barque_store::Snapshot;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -14,7 +15,7 @@ use super::Pipeline;
 use super::custom::conversion_client;
 use crate::admission::webhook;
 use crate::outbound::failures::is_gateway_error;
-use crate::outbound::{CallLimits, ClientConfig, MAX_ANSWER_BYTES, Outbound};
+use crate::outbound::{ClientConfig, MAX_ANSWER_BYTES, Outbound};
 
 const PROBE_LIMITS: CallLimits = CallLimits { timeout: Duration::from_secs(5), max_bytes: MAX_ANSWER_BYTES };
 /// Slower probes count for the next report.

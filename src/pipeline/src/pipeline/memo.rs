@@ -5,6 +5,7 @@ use std::sync::Arc;
 use barque_api::StatusError;
 use barque_api::budget::MAX_DECODED_BYTES;
 use barque_model::backoff::Backoff;
+use barque_outbound::OutboundError;
 use bytes::Bytes;
 use futures::StreamExt;
 use tokio::time::Instant;
@@ -12,7 +13,7 @@ use tracing::debug;
 
 use super::{Memo, NoAnswer, Question, Retry};
 use crate::admission::metrics;
-use crate::outbound::{JsonCaller, OutboundError};
+use crate::outbound::JsonCaller;
 
 /// Questions of one request asked at the same time, at most.
 const MAX_PARALLEL: usize = 32;

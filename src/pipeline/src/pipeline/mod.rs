@@ -60,11 +60,7 @@ use barque_runtime::forecast::Forecaster;
 use barque_store::{Snapshot, Store};
 use barque_teams::Reserved;
 use barque_teams::rights::Right;
-
-pub use barque_api::patch::PatchType;
-pub use bootstrap::{
-    ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_ADDRESS, MASTER_NAME, MasterIdentity, reconcile_rbac,
-};
+pub use bootstrap::{ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_NAME, MasterIdentity, reconcile_rbac};
 pub use client::PipelineClient;
 pub use custom::{Converter, NoConverter, has_conversion_webhook, shown_locally};
 pub use departure::Departure;
@@ -73,17 +69,11 @@ pub use execute::{Written, is_stale_term, store_error};
 pub use failing_webhooks::FailingWebhook;
 pub use ignored::WriteChecks;
 pub use measured::Measurements;
-pub use model::{Decoded, encode_yaml, too_large};
+pub use model::{encode_yaml, too_large};
 pub use quorum::QuorumMonitor;
 pub use read::{Consistency, too_large_revision};
 pub use scale::scale_of;
 pub use unstored::{Heard, Settle, name_kind};
-
-pub use crate::request::{
-    Admission, AdmissionRequest, Admitted, Answer, DeleteOptions, Door, FieldValidation, Fingerprint, Memo, NoAnswer,
-    Notes, Operation, Patch, Permission, Propagation, Question, QuestionId, RequestContext, Retry, Target, dry_run,
-};
-pub use crate::shape::{shown, stored};
 
 use crate::admission::metrics::PluginMeter;
 use crate::admission::{self as plugins, Parts, Reservations};
@@ -91,6 +81,11 @@ use crate::audit;
 use crate::auth::{Attributes, Authorizer, Authorizers, Decision, Identity, RbacAuthorizer, UserRules, authz};
 use crate::options::PipelineOptions;
 use crate::outbound::{JsonCaller, Outbound};
+pub use crate::request::{
+    Admission, AdmissionRequest, Admitted, Answer, DeleteOptions, Door, FieldValidation, Fingerprint, Memo, NoAnswer,
+    Notes, Operation, Patch, Permission, Propagation, Question, QuestionId, RequestContext, Retry, Target, dry_run,
+};
+pub use crate::shape::{shown, stored};
 
 /// How long a refusal waits for what was written through other masters.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,9 +11,6 @@ use serde_json::{Map, Value};
 
 use super::{Door, FieldValidation, RequestContext, meta, shown};
 use crate::shape::{builtin_shape, normalize};
-
-pub use barque_api::schema::Decoded;
-
 pub(super) use crate::shape::{shape, tidy};
 
 /// Fills in defaults, also in what was left out.

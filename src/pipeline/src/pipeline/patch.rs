@@ -4,19 +4,17 @@
 
 use std::sync::Arc;
 
-use barque_api::patch;
+use barque_api::patch::PatchType;
 use barque_api::resource::split_api_version;
 use barque_api::schema::TypeDef;
-use barque_api::{FieldError, Object, StatusError, managed};
+use barque_api::{FieldError, Object, StatusError, managed, patch};
 use barque_store::Snapshot;
 use serde_json::{Value, json};
 
 use super::execute::Planned;
 use super::releases::health::configuration::STAMP;
 use super::update::{Ownership, require_version};
-use super::{
-    Door, Notes, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model, shown, stored, string_data,
-};
+use super::{Door, Notes, Patch, Pipeline, RequestContext, Target, Written, meta, model, shown, stored, string_data};
 use crate::shape::{add_served_keys, replicas_path};
 
 impl Pipeline {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use barque_api::patch::PatchType;
 use barque_api::validation::metadata::validate_labels_and_annotations;
 use barque_api::{FieldError, Object, Resource, StatusError, kinds};
 use barque_store::{Draft, Record};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::patch::{patch_error, patched, read_intent};
 use super::update::Ownership;
-use super::{Consistency, Door, Patch, PatchType, Pipeline, RequestContext, Target, Written, meta, model};
+use super::{Consistency, Door, Patch, Pipeline, RequestContext, Target, Written, meta, model};
 use crate::shape::{replicas_path, scale_at};
 
 /// The Scale of an object.

@@ -1,10 +1,11 @@
 //! Labels the Secret of a legacy service account token with the day of its last use.
 
 use barque_api::StatusError;
+use barque_api::patch::PatchType;
 use futures::future::BoxFuture;
 use serde_json::json;
 
-use super::{Door, Patch, PatchType, Pipeline};
+use super::{Door, Patch, Pipeline};
 use crate::auth::token::service_account::{LAST_USED, LastUseWriter};
 
 impl LastUseWriter for Pipeline {

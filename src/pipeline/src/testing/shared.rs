@@ -6,8 +6,15 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::Arc;
 
+use barque_api::patch::PatchType;
 use barque_api::world::World;
 use barque_api::{Object, StatusError};
+use barque_pipeline::audit::Sink;
+use barque_pipeline::auth::{MASTERS, User};
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{
+    Admission, AdmissionRequest, DeleteOptions, Door, Operation, Patch, Pipeline, RequestContext, Target, Written,
+};
 use barque_store::{Limits, MemoryStore, Store};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -15,13 +22,6 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::Cluster;
-use crate::audit::Sink;
-use crate::auth::{MASTERS, User};
-use crate::options::PipelineOptions;
-use crate::pipeline::{
-    Admission, AdmissionRequest, DeleteOptions, Door, Operation, Patch, PatchType, Pipeline, RequestContext, Target,
-    Written,
-};
 
 /// A store in memory with a cluster's initial objects, and a pipeline over it.
 pub(super) async fn bootstrapped(options: PipelineOptions, limits: Limits) -> (Arc<MemoryStore>, Arc<Pipeline>) {

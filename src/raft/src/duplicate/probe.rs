@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use barque_proto::v1::{DescribeReply, DescribeRequest};
+use barque_raft_model::epoch::Epoch;
 use barque_store::MasterId;
 use futures::future::join_all;
 use serde::Serialize;
@@ -15,7 +16,6 @@ use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 use tonic::{Code, Extensions, Request, Status};
 
 use super::Duplicate;
-use crate::epoch::Epoch;
 use crate::options::Options;
 use crate::peers::link::Link;
 use crate::recovery::rejoin::{CONSULTATION, Stored};

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use barque_raft_model::majority;
 use barque_store::MasterId;
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
@@ -27,7 +28,7 @@ use crate::store::Core;
 use crate::store::beginning::Stage;
 use crate::store::describe::Description;
 use crate::store::relayed::Report;
-use crate::store::status::{MemberStatus, majority};
+use crate::store::status::MemberStatus;
 
 /// The header of a description that holds the verdict. Versions up to 0.3.0 send none.
 const HEADER: &str = "barque-unfit";

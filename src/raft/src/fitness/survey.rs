@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use barque_model::member::MemberRole;
+use barque_raft_model::majority;
+use barque_raft_model::options::Member;
 use barque_store::MasterId;
 
 use super::verdict::Unfit;
-use crate::options::Member;
 use crate::store::describe::Description;
-use crate::store::status::{MemberStatus, majority};
-use crate::types::MemberRole;
+use crate::store::status::MemberStatus;
 
 /// Bounds the search over all losses. Further voters count as lost.
 const MAX_VOTERS: usize = 11;

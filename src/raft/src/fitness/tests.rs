@@ -1,10 +1,12 @@
 //! Verdicts, and what they mean for a group.
 
+use barque_model::member::MemberRole;
+use barque_raft_model::options::Member;
+
 use super::contact::Contact;
 use super::*;
 use crate::election::timeouts::{Latency, Timeouts};
-use crate::options::{Member, Timings};
-use crate::types::MemberRole;
+use crate::options::Timings;
 
 const SECOND: Duration = Duration::from_secs(1);
 

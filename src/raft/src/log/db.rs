@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use barque_faults::Bug;
+use barque_raft_model::envelope;
+use barque_raft_model::vault::Vault;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use rocksdb::{
@@ -11,16 +13,13 @@ use rocksdb::{
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use crate::database;
-use crate::envelope;
 use crate::error::OpenError;
 use crate::format::Decoded;
 use crate::log::cache::size_of;
 use crate::log::tail::{Tail, TailMark};
 use crate::preflight::Scan;
-use crate::records;
 use crate::types::{Entry, LogId, Vote, term_of};
-use crate::vault::Vault;
+use crate::{database, records};
 
 pub(crate) const VOTE_KEY: &[u8] = b"vote";
 pub(crate) const COMMITTED_KEY: &[u8] = b"committed";
@@ -308,9 +307,10 @@ fn check_tail(db: &DB, path: &Path, contents: &Contents, mark: TailMark, vault: 
 
 #[cfg(test)]
 mod tests {
+    use barque_raft_model::vault::KeyRing;
+
     use super::*;
     use crate::format::Format;
-    use crate::vault::KeyRing;
 
     /// Keeps out a log whose purged entries stay on the disk after a restart.
     #[test]

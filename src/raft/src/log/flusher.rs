@@ -21,6 +21,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
+use barque_raft_model::envelope::seal;
 use openraft::entry::RaftEntry;
 use openraft::storage::IOFlushed;
 use rocksdb::{WriteBatch, WriteOptions};
@@ -28,7 +29,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::envelope::seal;
 use crate::error::{chain, is_out_of_space};
 use crate::format::Format;
 use crate::log::LogShared;

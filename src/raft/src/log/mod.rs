@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::vault::Vault;
 use barque_store::aside;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -29,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::trace;
 
 use crate::disk::DiskGuard;
-use crate::epoch::Epoch;
 use crate::error::{OpenError, io_error};
 use crate::format::{self, Decoded};
 use crate::log::cache::{Cache, size_of};
@@ -40,7 +41,6 @@ use crate::measure::{Delays, Measured, Smoothed};
 use crate::options::Bounds;
 use crate::preflight::Scan;
 use crate::types::{Entry, LogId, TypeConfig, Vote, term_of};
-use crate::vault::Vault;
 
 struct Memory {
     purged: Option<LogId>,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_raft_model::tls::{IdentityError, PeerTls, master_of};
 use barque_store::MasterId;
 use futures::FutureExt;
 use hyper::client::conn::http2;
@@ -13,7 +14,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::peers::link::ConnectError;
-use crate::peers::tls::{IdentityError, PeerTls, master_of};
 use crate::peers::wire::{Connected, Http2, WireError};
 
 /// HTTP/2 window for the responses of one stream, in bytes.

@@ -5,13 +5,13 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 
+use barque_raft_model::epoch::Epoch;
 use futures::future::BoxFuture;
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
-use crate::epoch::Epoch;
 use crate::peers::wire::{Wire, WireError, Wiring};
 
 const BOOTSTRAP_ID: &str = "barque-bootstrap-id";

@@ -18,6 +18,7 @@ use barque_proto::v1::answer::Body as Told;
 use barque_proto::v1::peers_client::PeersClient;
 use barque_proto::v1::question::Body as Asked;
 use barque_proto::v1::{Envelope, FollowsReply, FollowsRequest, ReadIndexReply, ReadIndexRequest};
+use barque_raft_model::tls::IdentityError;
 use barque_store::{MasterId, trace};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -36,7 +37,6 @@ use crate::peers::deadlines::hedged;
 use crate::peers::introduction::{Instance, Introduction};
 use crate::peers::latency::PeerLatency;
 use crate::peers::line::Line;
-use crate::peers::tls::IdentityError;
 use crate::peers::wire::{Connected, Wire, WireError, Wiring};
 
 /// Largest message in either direction, in bytes.

@@ -18,5 +18,3 @@ pub mod service;
 pub(crate) mod suspicion;
 mod together;
 pub mod wire;
-
-pub use barque_raft_model::tls;

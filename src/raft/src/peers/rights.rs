@@ -1,12 +1,12 @@
 //! What a peer may request beyond Raft's votes and appends. A witness's
 //! certificate looks like a master's, so the membership decides.
 
+use barque_model::member::MemberRole;
 use barque_store::MasterId;
 use tonic::Status;
 
 use crate::store::Core;
 use crate::store::administer::Order;
-use crate::types::MemberRole;
 
 impl Core {
     /// Refuses a witness. An unknown sender passes: it may be a leader that joined

@@ -13,6 +13,9 @@ use barque_proto::v1::{
     Answer, DescribeReply, DescribeRequest, Envelope, FollowsReply, FollowsRequest, GossipReply, GossipRequest,
     Question, ReadIndexReply, ReadIndexRequest, SnapshotChunk, StateDigest, SuspectReply, SuspectRequest,
 };
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::tls::Recognized;
+use barque_store::tables::is_removed;
 use barque_store::trace::{self, SpanKind};
 use barque_store::{MasterId, Term, codec};
 use futures::stream::BoxStream;
@@ -26,23 +29,18 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
-use crate::epoch::Epoch;
 use crate::error::chain;
 use crate::format::{self, AppendResponse};
-use crate::peers::candidacy;
 use crate::peers::introduction::{BootstrapId, Instance, address_of_sender};
-use crate::peers::line;
 use crate::peers::link::{LEAN, MAX_MESSAGE_BYTES};
 use crate::peers::network::{content, envelope, raft_content, raft_envelope};
-use crate::peers::suspicion;
-use crate::peers::tls::Recognized;
-use crate::peers::together;
 use crate::peers::wire::Caller;
+use crate::peers::{candidacy, line, suspicion, together};
 use crate::state::snapshot::Receiver;
 use crate::store::administer::Order;
 use crate::store::bootstrap::BOOTSTRAPPED;
 use crate::store::propose::{self, Attempt, ForwardReply, ForwardRequest};
-use crate::store::register::{REMOVED, is_removed};
+use crate::store::register::REMOVED;
 use crate::store::{Core, Gossip};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
 

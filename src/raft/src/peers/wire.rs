@@ -4,13 +4,12 @@
 use std::io;
 use std::sync::Arc;
 
+use barque_raft_model::tls::PeerTls;
 use barque_store::MasterId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::client::conn::http2::SendRequest;
 use tonic::body::Body;
-
-use crate::peers::tls::PeerTls;
 
 /// Why a request got no answer.
 pub type WireError = Box<dyn std::error::Error + Send + Sync>;

@@ -7,23 +7,24 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
+use barque_raft_model::envelope::seal;
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::options::Member;
+use barque_raft_model::vault::Vault;
 use barque_store::{MasterId, Record, Remembered, Revision};
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{RecoveryError, exchange};
-use crate::envelope::seal;
-use crate::epoch::Epoch;
 use crate::error::OpenError;
 use crate::format::Format;
 use crate::log::db as log_db;
 use crate::log::db::{PURGED_KEY, Paths, Purpose, VOTE_KEY, VoteRow};
 use crate::log::tail::{Tail, TailMark};
-use crate::options::{Member, Options};
+use crate::options::Options;
 use crate::state::db::{self as state_db, Meta, Rows};
 use crate::state::digest::Digest;
 use crate::store::identity;
 use crate::types::{LogId, Membership, PeerNode, Vote};
-use crate::vault::Vault;
 
 /// Memory for writes while data are laid down, in bytes.
 const WRITE_BUFFER: usize = 16 << 20;

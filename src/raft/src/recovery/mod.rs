@@ -10,21 +10,21 @@ mod recover;
 pub(crate) mod rejoin;
 mod restore;
 
-use crate::backup::BackupError;
-use crate::epoch::Epoch;
-use crate::error::OpenError;
-
+use barque_raft_model::backup::BackupError;
+use barque_raft_model::epoch::Epoch;
 pub use found::found;
 pub use recover::{Inspection, Later, Recovered, Unconfirmed, inspect, inspect_state, recover, stored_after};
 pub use rejoin::{consult, has_peers, is_quarantined, set_damaged_aside};
 pub use restore::{Restored, restore};
+
+use crate::error::OpenError;
 
 /// What a new group needs to know.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// All members of the group, this master among them; the others get their
     /// votes once they have caught up. Empty: those that the copy knows.
-    pub members: Vec<crate::options::Member>,
+    pub members: Vec<barque_raft_model::options::Member>,
     /// The highest epoch that is known from elsewhere.
     pub known: Epoch,
     /// The time, for the choice of the new epoch and its first revision.

@@ -4,26 +4,25 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::options::Member;
+use barque_raft_model::vault::Vault;
 use barque_store::{Event, MasterId, Op, Record, Replica, Revision, Snapshot, Term, Txn};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 
-use super::exchange;
 use super::found::{Foundation, lay_down};
 use super::restore::{all_aside, aside_name, begin_after, known_here, successor};
-use super::{Plan, RecoveryError};
-use crate::epoch::Epoch;
+use super::{Plan, RecoveryError, exchange};
 use crate::error::OpenError;
-use crate::features;
 use crate::format::Decoded;
 use crate::log::db as log_db;
 use crate::log::db::{Contents, Paths};
-use crate::options::{Member, Options};
-use crate::preflight;
+use crate::options::Options;
 use crate::state::{db as state_db, settle};
 use crate::store::identity;
 use crate::types::{Entry, LogId, Membership, term_of};
-use crate::vault::Vault;
+use crate::{features, preflight};
 
 /// Entries that are described at most.
 const MAX_DESCRIBED: usize = 1_000;

@@ -9,13 +9,13 @@
 //! set aside in the same way: the master is built anew from its peers.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use barque_proto::v1::DescribeRequest;
+use barque_raft_model::epoch::Epoch;
 use barque_store::MasterId;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,6 @@ use tracing::{debug, info, warn};
 use super::exchange;
 use super::restore::aside_name;
 use crate::duplicate::probe::refused_for;
-use crate::epoch::Epoch;
 use crate::error::OpenError;
 use crate::options::Options;
 use crate::peers::introduction::{BootstrapId, Instance, Introduction};

@@ -5,21 +5,20 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use barque_raft_model::backup::{Header, Reader};
+use barque_raft_model::epoch::{Epoch, first_revision};
+use barque_raft_model::vault::Vault;
 use barque_store::Revision;
 use barque_store::tables::{OnRestore, registry};
 use tracing::warn;
 
-use super::exchange;
 use super::found::{Foundation, lay_down};
-use super::{Plan, RecoveryError, rejoin};
-use crate::backup::{Header, Reader};
-use crate::epoch::{Epoch, first_revision};
+use super::{Plan, RecoveryError, exchange, rejoin};
 use crate::features;
 use crate::log::db as log_db;
 use crate::options::Options;
 use crate::store::identity;
 use crate::types::PeerNode;
-use crate::vault::Vault;
 
 /// Names of directories for older data begin with this.
 const ASIDE: &str = "before-epoch-";

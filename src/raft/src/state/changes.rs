@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
+use barque_raft_model::envelope::seal;
+use barque_raft_model::vault::Vault;
 use barque_store::{
     Applied, ArchiveEdit, Archived, Delta, DeltaEdit, Event, EventKind, Key, Record, Remembered, Replica, Revision,
     Snapshot,
@@ -13,13 +15,11 @@ use barque_store::{
 use bytes::Bytes;
 use rocksdb::WriteBatch;
 
-use crate::envelope::seal;
 use crate::features::{LEAN_HISTORY, feature_level};
 use crate::state::db::{
     DELTA_PREFIX, DeltaRow, HISTORY_PREFIX, HistoryRow, META_KEY, Meta, REMEMBERED_PREFIX, archive_floor_key,
     delta_floor_key, floor_key, number_key, object_key,
 };
-use crate::vault::Vault;
 
 /// What a transaction counts for besides its objects, in bytes.
 const TXN_BYTES: usize = 256;

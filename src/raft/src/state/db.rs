@@ -9,6 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use barque_faults::Bug;
+use barque_raft_model::envelope;
+use barque_raft_model::envelope::seal;
+use barque_raft_model::vault::Vault;
 use barque_store::{
     Archived, Delta, DeltaError, Event, EventKind, Key, Record, Remembered, RememberedOutcome, Restored, Revision,
 };
@@ -21,15 +24,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use crate::database;
-use crate::envelope::{self, seal};
 use crate::error::OpenError;
 use crate::preflight::Scan;
-use crate::records;
 use crate::state::digest::Digest;
 use crate::state::ranges;
 use crate::types::{LogId, Membership};
-use crate::vault::Vault;
+use crate::{database, records};
 
 pub(super) const META_KEY: &[u8] = b"meta";
 const OBJECT_PREFIX: u8 = b'o';

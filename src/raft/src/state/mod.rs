@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
+use barque_raft_model::vault::Vault;
 use barque_store::{Limits, Replica, Revision, Term, TxnOutcome, View, aside};
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use openraft::entry::RaftEntry;
@@ -41,7 +42,6 @@ use crate::state::db::{Loaded, Meta, Rows};
 use crate::state::digest::Digest;
 use crate::state::snapshot::SnapshotDir;
 use crate::types::{Entry, LogId, Membership, Reply, SnapshotMeta, TypeConfig, term_of};
-use crate::vault::Vault;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotDir>;
 

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_model::backoff::Backoff;
+use barque_model::member::MemberRole;
 use barque_proto::v1::Envelope;
+use barque_raft_model::majority;
+use barque_raft_model::options::Member;
 use barque_store::{Leadership, MasterId, StoreError};
 use futures::future::maybe_done;
 use openraft::ChangeMembers;
@@ -18,12 +21,11 @@ use tracing::{debug, info, warn};
 
 use crate::error::chain;
 use crate::fitness::survey::Survey;
-use crate::options::Member;
 use crate::peers::network::{content, envelope};
 use crate::store::register::{Stage, rows};
-use crate::store::status::{MemberStatus, Status, majority};
+use crate::store::status::{MemberStatus, Status};
 use crate::store::{Core, MembershipError};
-use crate::types::{MemberRole, PeerNode};
+use crate::types::PeerNode;
 
 /// A member that lacks no more entries than this has nearly caught up.
 pub(crate) const CAUGHT_UP: u64 = 128;

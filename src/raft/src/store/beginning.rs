@@ -25,6 +25,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_faults::{Bug, Place};
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::majority;
+use barque_raft_model::options::Member;
 use barque_store::MasterId;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -35,14 +38,11 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tracing::{debug, error, info, warn};
 
-use crate::epoch::Epoch;
 use crate::error::chain;
-use crate::options::Member;
 use crate::peers::link::Link;
 use crate::recovery::rejoin::{self, Note};
 use crate::store::administer::Order;
 use crate::store::bootstrap::{self, Obstacle, Peer};
-use crate::store::status::majority;
 use crate::store::{Core, MembershipError};
 use crate::types::{LogId, PeerNode, Vote};
 

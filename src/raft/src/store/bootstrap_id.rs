@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_raft_model::majority;
 use barque_store::tables::{Table, registry};
 use barque_store::{MasterId, Precondition, RequestId, Term, Txn};
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use tonic::Status;
 use tracing::{debug, error, info, warn};
 
 use crate::peers::introduction::BootstrapId;
-use crate::store::status::majority;
 use crate::store::{Core, identity};
 
 const TABLE: Table<Stored> = Table::new(registry::BOOTSTRAP);

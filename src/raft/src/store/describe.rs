@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_proto::v1::{Acknowledged, DescribeReply, DescribeRequest, RoundTrip, StateDigest, Timing};
+use barque_raft_model::epoch::Epoch;
 use barque_store::{MasterId, Revision, Term};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -17,8 +18,11 @@ use tonic::Code;
 use tonic::metadata::MetadataMap;
 use tracing::error;
 
-use crate::epoch::Epoch;
-use crate::fitness::{self, cpu::CpuTime, disks::PeerDisk, pressure::Pressure, verdict::Unfit};
+use crate::fitness::cpu::CpuTime;
+use crate::fitness::disks::PeerDisk;
+use crate::fitness::pressure::Pressure;
+use crate::fitness::verdict::Unfit;
+use crate::fitness::{self};
 use crate::measure::{Measured, Smoothed};
 use crate::store::Core;
 use crate::store::beginning::Stage;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use barque_raft_model::majority;
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::store::Core;
 use crate::store::beginning::Stage;
-use crate::store::status::majority;
 
 /// Longer than an ordinary bootstrap takes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);

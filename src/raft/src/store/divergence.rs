@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use barque_model::member::MemberRole;
 use barque_proto::v1::DescribeRequest;
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::majority;
 use barque_store::MasterId;
 use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::{error, warn};
 
-use crate::epoch::Epoch;
 use crate::store::Core;
 use crate::store::placement::Reason;
-use crate::store::status::majority;
-use crate::types::MemberRole;
 
 const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);

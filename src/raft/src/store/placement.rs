@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::time::Duration;
 
+use barque_raft_model::majority;
+use barque_raft_model::options::Placement;
 use barque_store::MasterId;
 use serde::{Deserialize, Serialize};
 
 use crate::fitness::cpu::CpuTime;
 use crate::measure::Measured;
-use crate::options::Placement;
-use crate::store::status::majority;
 
 /// A measurement older than this says nothing about now.
 const OUTDATED: Duration = Duration::from_secs(30);

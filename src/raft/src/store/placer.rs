@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use barque_model::member::MemberRole;
 use barque_store::MasterId;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -19,7 +20,6 @@ use crate::store::Core;
 use crate::store::administer::CAUGHT_UP;
 use crate::store::placement::{Facts, Reason, better};
 use crate::store::status::MemberStatus;
-use crate::types::MemberRole;
 
 /// For one transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);

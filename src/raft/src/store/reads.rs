@@ -27,6 +27,8 @@ use std::time::Duration;
 
 use barque_faults::{Bug, Place};
 use barque_proto::v1::ReadIndexRequest;
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::majority;
 use barque_store::trace::{self, SpanContext};
 use barque_store::{MasterId, Revision, StoreError};
 use futures::StreamExt;
@@ -38,11 +40,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
-use crate::epoch::Epoch;
 use crate::store::Core;
 use crate::store::company::Company;
 use crate::store::propose::traces_header;
-use crate::store::status::majority;
 use crate::types::{Membership, TypeConfig, term_of};
 
 /// Rounds under way at once. With fewer of them readers wait longer for theirs

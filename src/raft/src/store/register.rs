@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use barque_store::tables::Stage;
-pub use barque_store::tables::is_removed;
 use barque_store::tables::{self, COUNTERS, Counter, DecodeError, Member, NEXT_MEMBER};
 use barque_store::{Key, MasterId, Op, Precondition, RequestId, Snapshot, StoreError, Term, Txn, TxnOutcome};
 

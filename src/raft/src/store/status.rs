@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-pub use barque_raft_model::majority;
+use barque_model::member::MemberRole;
+use barque_raft_model::options::Member;
 use barque_store::{MasterId, Revision, Term};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::options::Member;
 use crate::state::digest::Digest;
 use crate::store::Core;
-use crate::types::{MemberRole, PeerNode, Vote};
+use crate::types::{PeerNode, Vote};
 
 /// A master's part in the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

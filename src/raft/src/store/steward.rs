@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_raft_model::options::Member;
 use barque_store::Term;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::options::Member;
 use crate::store::Core;
 use crate::store::administer::Order;
 use crate::store::beginning::Stage;

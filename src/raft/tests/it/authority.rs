@@ -1,6 +1,6 @@
 //! A certificate authority for one test.
 
-use barque_raft::{MASTER_PREFIX, MASTERS_GROUP, PeerTls};
+use barque_raft_model::tls::{MASTER_PREFIX, MASTERS_GROUP, PeerTls};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 pub struct Authority {

@@ -4,9 +4,12 @@
 use std::fs;
 use std::time::Duration;
 
+use barque_model::member::MemberRole;
 use barque_model::world::World;
 use barque_raft::recovery::{self, Plan};
-use barque_raft::{Epoch, Member, MemberRole, Options, RaftStore, Stage};
+use barque_raft::{Options, RaftStore, Stage};
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::options::Member;
 use barque_store::{MasterId, Store, StoreError};
 use serde_json::Value;
 

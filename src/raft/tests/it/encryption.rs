@@ -4,7 +4,9 @@
 use std::fs;
 use std::path::Path;
 
-use barque_raft::{FEATURE_LEVEL, KeyRing, OpenError, Options, RaftStore, Vault, feature_level};
+use barque_raft::{OpenError, Options, RaftStore, feature_level};
+use barque_raft_model::FEATURE_LEVEL;
+use barque_raft_model::vault::{KeyRing, Vault};
 use barque_store::{MasterId, Store};
 
 use crate::authority::Authority;
@@ -56,11 +58,11 @@ async fn what_is_stored_is_secret_through_rotations() {
 
     // A cluster that began without keys: readable.
     let store = open(&authority, &dir, &[]).await.unwrap();
-    let member = barque_raft::Member {
+    let member = barque_raft_model::options::Member {
         id: MasterId(1),
         name: "m1".to_owned(),
         address: "127.0.0.1:1".to_owned(),
-        ..barque_raft::Member::default()
+        ..barque_raft_model::options::Member::default()
     };
     store.initialize(&[member]).await.unwrap();
     eventually("the master leads", || store.leadership().borrow().leader).await;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use barque_raft::{FEATURE_LEVEL, OpenError, Options, RaftStore, feature_level};
+use barque_raft::{OpenError, Options, RaftStore, feature_level};
+use barque_raft_model::FEATURE_LEVEL;
 use barque_store::Store;
 
 use crate::group::{Group, PATIENCE, eventually, put, revision_of, value_of};

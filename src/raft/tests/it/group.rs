@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use barque_model::Object;
 use barque_raft::disk::{Space, SpaceProbe};
-use barque_raft::{Bounds, FEATURE_LEVEL, Member, Options, RaftStore, Role, Timings, incoming};
+use barque_raft::{Bounds, Options, RaftStore, Role, Timings, incoming};
+use barque_raft_model::FEATURE_LEVEL;
+use barque_raft_model::options::Member;
 use barque_store::{Draft, Key, MasterId, Op, Precondition, RequestId, Revision, Store, StoreError, Txn, TxnOutcome};
 use parking_lot::Mutex;
 use serde_json::json;

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use barque_raft::{Description, Member, MemberRole, MembershipError, Options, Placement, Stage, is_removed};
+use barque_model::member::MemberRole;
+use barque_raft::{Description, MembershipError, Options, Stage};
+use barque_raft_model::options::{Member, Placement};
+use barque_store::tables::is_removed;
 use barque_store::{MasterId, Store, StoreError};
 use tokio::time::Instant;
 

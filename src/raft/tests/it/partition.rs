@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use barque_proto::v1::{DescribeRequest, Envelope, ReadIndexRequest};
 use barque_raft::peers::link::{Link, LinkEvent};
-use barque_raft::{MASTERS_GROUP, Options, PeerTls, Timings, TypeConfig as C};
+use barque_raft::{Options, Timings, TypeConfig as C};
+use barque_raft_model::tls::{MASTERS_GROUP, PeerTls};
 use barque_store::{MasterId, Store, codec};
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
 use openraft::type_config::alias::{LogIdOf, VoteOf};

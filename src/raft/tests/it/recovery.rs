@@ -5,9 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use barque_model::world::World;
-use barque_raft::backup::{BackupError, Reader};
 use barque_raft::recovery::{self, Plan, RecoveryError};
-use barque_raft::{Epoch, KeyRing, Options, RaftStore, Vault};
+use barque_raft::{Options, RaftStore};
+use barque_raft_model::backup::{BackupError, Reader};
+use barque_raft_model::epoch::Epoch;
+use barque_raft_model::vault::{KeyRing, Vault};
 use barque_store::tables::{Table, registry};
 use barque_store::{HistoryError, Revision, Store, TxnOutcome};
 

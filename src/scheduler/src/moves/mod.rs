@@ -16,10 +16,11 @@ mod targets;
 mod tests;
 mod workload;
 
-pub use crate::compat::propose;
 pub use manual::{Proposal, Strategy};
 pub use mover::Mover;
 pub use nodes::penalty;
 pub use step::TIMEOUT;
 pub use stuck::stranded;
-pub use workload::{Obstacle, REPLACES};
+pub use workload::Obstacle;
+
+pub use crate::compat::propose;

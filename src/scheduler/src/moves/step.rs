@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::pod_move::{CAUSE, FAILED_MOVE, SERVING_SINCE, SPREAD, STUCK, UNDONE};
+use barque_api::pod_move::{CAUSE, FAILED_MOVE, REPLACES, SERVING_SINCE, SPREAD, STUCK, UNDONE};
 use barque_api::world::format_time;
 use barque_runtime::{DeleteOptions, Record, Write, WriteKind};
 use serde_json::json;
 
 use super::proof;
 use super::stuck::stuck;
-use super::workload::{BUDGETS, REPLACES, Replica, Workload};
+use super::workload::{BUDGETS, Replica, Workload};
 use crate::pod::MOVE_TO;
 
 /// A move is undone if it takes this much longer than the workload's `minReadySeconds`.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use barque_api::validation::Fields as _;
 use barque_api::{Object, Reason, StatusError};
-use barque_apiserver::Consistency;
 use barque_images::shipped::Name;
 use barque_images::{PullPolicy, Reference};
+use barque_pipeline::pipeline::Consistency;
 use barque_proto::v1::image_supply_server::{ImageSupply, ImageSupplyServer};
 use barque_proto::v1::{SuppliedCopy, SupplyProgress, SupplyRequest};
 use barque_store::{Snapshot, aside};

@@ -13,10 +13,11 @@ use barque_admin::routes::{
 use barque_admin::volume_backups::{ClaimBackups, ClaimBackupsList, RestoreRequest};
 use barque_api::volume_restore::{Cause, Phase, Restore};
 use barque_api::{Object, Reason, StatusError, node_volumes, volume_move};
+use barque_apiserver::OwnAnswer;
 use barque_apiserver::http::is_cluster_admin;
-use barque_apiserver::pipeline::{Door, attributes, judge};
-use barque_apiserver::{Consistency, OwnAnswer, User};
 use barque_master::records;
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::{Consistency, Door, attributes, judge};
 use barque_process::errors::chain;
 use barque_proto::v1::DumpBackupRequest;
 use barque_proto::v1::agent_backups_client::AgentBackupsClient;

@@ -1,10 +1,10 @@
 //! What arrives at the API server: addresses, headers, tokens, frames,
 //! protobuf; and the files that it reads.
 
-use barque_apiserver::audit::Policy;
-use barque_apiserver::auth::TokenFile;
-use barque_apiserver::auth::token::jwt::{PublicKey, SigningKey, Unverified};
 use barque_apiserver::{decode_protobuf, decoders, encode_protobuf};
+use barque_pipeline::audit::Policy;
+use barque_pipeline::auth::TokenFile;
+use barque_pipeline::auth::token::jwt::{PublicKey, SigningKey, Unverified};
 
 fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()

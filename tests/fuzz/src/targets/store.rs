@@ -4,8 +4,9 @@ use std::sync::{Arc, LazyLock};
 
 use barque_api::Object;
 use barque_backup::{Backup, RecoveryKey};
-use barque_raft::backup::{Header, Item, Reader, Writer};
-use barque_raft::{KeyRing, Vault, types};
+use barque_raft::types;
+use barque_raft_model::backup::{Header, Item, Reader, Writer};
+use barque_raft_model::vault::{KeyRing, Vault};
 use barque_store::{Draft, Key, Record, Revision, Txn, TxnOutcome, codec};
 use serde_json::json;
 

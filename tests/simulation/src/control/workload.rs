@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_agent::member::Member;
-use barque_agent::options::SimulatedOptions;
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_pipeline::{Door, Patch, PatchKind, RequestContext};
+use barque_api::patch::PatchType;
+use barque_node::options::SimulatedOptions;
+use barque_pipeline::{Door, Patch, RequestContext};
 use barque_store::Store;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -101,7 +102,7 @@ impl Cluster {
         });
         for (resource, body) in [("deployments.apps", deployment), ("services", service)] {
             let target = self.office.pipeline.target(resource, "default", "web").expect("a built-in resource");
-            let (context, patch) = (RequestContext::internal("admin", None), Patch { kind: PatchKind::Apply, body });
+            let (context, patch) = (RequestContext::internal("admin", None), Patch { kind: PatchType::Apply, body });
             self.office.pipeline.patch(&context, &target, Door::Main, &patch).await.expect("the object is valid");
         }
     }

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use barque_raft::majority;
+use barque_raft_model::majority;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};

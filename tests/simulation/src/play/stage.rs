@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use barque_agent::session::masters::Masters;
+use barque_api::patch::PatchType;
 use barque_api::{Object, StatusError};
+use barque_node::masters::Masters;
 use barque_pipeline::{
-    DeleteOptions, Door, MasterIdentity, Patch, PatchKind, Pipeline, PipelineClient, Propagation, RequestContext,
-    Target,
+    DeleteOptions, Door, MasterIdentity, Patch, Pipeline, PipelineClient, Propagation, RequestContext, Target,
 };
 use barque_runtime::{Client, EventSource, Write};
 use barque_scheduler::SchedulerOptions;
@@ -187,7 +187,7 @@ impl Stage {
             namespace => format!("{kind}/{namespace}/{}", text("/metadata/name")),
         };
         let target = self.target(&name)?;
-        let patch = Patch { kind: PatchKind::Apply, body: object };
+        let patch = Patch { kind: PatchType::Apply, body: object };
         self.pipeline.patch(&Self::person(), &target, Door::Main, &patch).await?;
         Ok(format!("{}/{}", target.resource.plural, target.name))
     }
@@ -206,7 +206,7 @@ impl Stage {
                 Door::Part(found.ok_or_else(|| StatusError::bad_request(format!("{object} has no {part}")))?)
             }
         };
-        let patch = Patch { kind: PatchKind::Merge, body: merge };
+        let patch = Patch { kind: PatchType::Merge, body: merge };
         self.pipeline.patch(&Self::person(), &target, door, &patch).await.map(drop)
     }
 

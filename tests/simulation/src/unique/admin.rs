@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use barque_api::patch::PatchType;
 use barque_api::{Object, StatusError};
-use barque_pipeline::{DeleteOptions, Door, Patch, PatchKind, Pipeline, RequestContext, Target};
+use barque_pipeline::{DeleteOptions, Door, Patch, Pipeline, RequestContext, Target};
 use barque_store::{Snapshot, Store};
 use serde_json::{Value, json};
 
@@ -45,14 +46,14 @@ impl Admin {
         (pipeline, target)
     }
 
-    async fn patch(&self, resource: &str, name: &str, kind: PatchKind, body: Value) {
+    async fn patch(&self, resource: &str, name: &str, kind: PatchType, body: Value) {
         let (pipeline, target) = self.target(resource, name).await;
         log_refusal(name, pipeline.patch(&context(), &target, Door::Main, &Patch { kind, body }).await);
     }
 
     /// Creates or updates an object.
     pub async fn apply(&self, resource: &str, name: &str, manifest: Value) {
-        self.patch(resource, name, PatchKind::Apply, manifest).await;
+        self.patch(resource, name, PatchType::Apply, manifest).await;
     }
 
     /// Creates a workload, or rolls out an image. Returns the image that it had.
@@ -85,7 +86,7 @@ impl Admin {
 
     /// Cordons a node and evicts its Pods.
     pub async fn drain(&self, node: &str) {
-        self.patch(NODES, node, PatchKind::Merge, json!({"spec": {"unschedulable": true}})).await;
+        self.patch(NODES, node, PatchType::Merge, json!({"spec": {"unschedulable": true}})).await;
         for name in self.pods_on(node).await {
             let (pipeline, target) = self.target(PODS, &name).await;
             let mut eviction = Object::default();
@@ -96,7 +97,7 @@ impl Admin {
 
     /// Makes a node schedulable.
     pub async fn uncordon(&self, node: &str) {
-        self.patch(NODES, node, PatchKind::Merge, json!({"spec": {"unschedulable": null}})).await;
+        self.patch(NODES, node, PatchType::Merge, json!({"spec": {"unschedulable": null}})).await;
     }
 
     /// Declares that a machine is off, or takes that back.
@@ -108,6 +109,6 @@ impl Admin {
         if is_off {
             taints.push(json!({"key": OUT_OF_SERVICE, "effect": "NoExecute"}));
         }
-        self.patch(NODES, node, PatchKind::Merge, json!({"spec": {"taints": taints}})).await;
+        self.patch(NODES, node, PatchType::Merge, json!({"spec": {"taints": taints}})).await;
     }
 }

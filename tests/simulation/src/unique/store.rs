@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::world::World;
-use barque_raft::Epoch;
+use barque_raft_model::epoch::Epoch;
 use barque_store::{
     Leadership, Limits, MasterId, Op, Replica, RequestId, Restored, Revision, Snapshot, Store, StoreError, Term, Txn,
     TxnOutcome, View,

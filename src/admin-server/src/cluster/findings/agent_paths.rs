@@ -10,7 +10,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_master::agent_address::AgentAddress;
 use barque_master::nodes::NodeStreams;
 use barque_process::errors::is_tls_refusal;
-use barque_raft::Member;
+use barque_raft_model::options::Member;
 use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
 use futures::future::join_all;
@@ -189,7 +189,7 @@ fn by_cause(paths: &Paths, own: Option<&Member>) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use barque_raft::MemberRole;
+    use barque_model::member::MemberRole;
     use barque_store::MasterId;
 
     use super::*;

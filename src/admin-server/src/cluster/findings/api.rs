@@ -3,8 +3,8 @@
 use barque_admin::findings::{Area, Finding, Severity};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
-use barque_apiserver::outbound::API_SERVICES;
-use barque_apiserver::pipeline::FailingWebhook;
+use barque_pipeline::outbound::API_SERVICES;
+use barque_pipeline::pipeline::FailingWebhook;
 use barque_store::Snapshot;
 
 pub fn of_webhook(webhook: FailingWebhook, now: Timestamp) -> Finding {

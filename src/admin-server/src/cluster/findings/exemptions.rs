@@ -1,7 +1,7 @@
 //! The finding about admission rules that take the built-in controllers for administrators. No I/O.
 
 use barque_admin::findings::{Area, Finding, Severity};
-use barque_raft::MASTERS_GROUP;
+use barque_raft_model::tls::MASTERS_GROUP;
 use barque_store::Snapshot;
 
 const KINDS: [&str; 4] = [

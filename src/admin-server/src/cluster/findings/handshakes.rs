@@ -7,7 +7,7 @@ use barque_admin::findings::{Area, Finding, Severity};
 use barque_admin::status::ClusterStatus;
 use barque_master::agent_address::AgentAddress;
 use barque_process::errors::is_tls_refusal;
-use barque_raft::PeerTls;
+use barque_raft_model::tls::PeerTls;
 use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
 use futures::future::join_all;

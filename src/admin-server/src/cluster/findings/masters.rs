@@ -13,9 +13,11 @@ use barque_admin::operations::Kind;
 use barque_admin::routes::{GetOwnHealth, GetOwnReport};
 use barque_admin::status::{ClusterStatus, MemberView};
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{Api, User};
+use barque_apiserver::Api;
 use barque_certificates::renewals::CertificatesPage;
-use barque_raft::{Member, MemberRole};
+use barque_model::member::MemberRole;
+use barque_pipeline::auth::User;
+use barque_raft_model::options::Member;
 use barque_store::Store;
 use futures::future::join_all;
 use serde_json::json;
@@ -117,7 +119,7 @@ impl ClusterPaths {
         health.findings.extend(api::of_api_services(&self.store.view().snapshot()));
         if depth.reads_bucket && self.config.backups().s3.is_some() {
             let unknown =
-                |s3: barque_backup::S3Config| (s3.location(), NewestBackup::Unknown { why: "timed out".into() });
+                |s3: barque_settings::S3Config| (s3.location(), NewestBackup::Unknown { why: "timed out".into() });
             let fresh = match timeout(BUCKET_TIMEOUT, self.backups.health(true)).await {
                 Ok(own) => own.and_then(|own| own.off_site),
                 Err(_) => self.config.backups().s3.map(unknown),

@@ -6,7 +6,8 @@ use std::time::Duration;
 use barque_admin::findings::Severity::{self, Critical, Info, Warning};
 use barque_admin::findings::{Area, Finding};
 use barque_admin::status::ClusterStatus;
-use barque_raft::{Member, Survey, Unfit};
+use barque_raft::{Survey, Unfit};
+use barque_raft_model::options::Member;
 use barque_store::MasterId;
 
 /// Entries that a member may lack without it being a problem.

@@ -265,11 +265,12 @@ fn capabilities(names: &Option<Vec<String>>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use barque_node::options::DockerOptions;
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::docker::create::tests::{body, site};
-    use crate::options::DockerOptions;
     use crate::pods::testing::desired;
-    use serde_json::{Value, json};
 
     fn context(own: &Value) -> Context {
         let pod = desired(json!({"containers": [{"name": "a", "securityContext": own}]}));

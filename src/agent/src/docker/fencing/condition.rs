@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
+use barque_node::options::Options;
 use barque_watchdog::{Directory, FencingOptions, Policy, Watchdog};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -14,7 +15,6 @@ use crate::docker::DockerRuntime;
 use crate::fencing::lease::Lease;
 use crate::fencing::{Fencing, Keeper};
 use crate::member::Member;
-use crate::options::Options;
 
 /// Between two checks of a watchdog that is unusable, while no Pod needs it.
 const RECHECK: Duration = Duration::from_mins(5);

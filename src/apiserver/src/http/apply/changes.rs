@@ -1,12 +1,12 @@
 //! What a revision has changed, for people to read.
 
 use barque_api::yaml::encode_yaml;
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::releases::{Changed, Release};
 use serde_json::{Value, json};
 
-use crate::auth::User;
 use crate::http::Api;
 use crate::http::secrets::LAST_APPLIED;
-use crate::pipeline::releases::{Changed, Release};
 
 /// Both versions as YAML. A Secret shows only which of its values differ.
 fn texts(changed: &Changed) -> [String; 2] {
@@ -50,8 +50,9 @@ impl Api {
 
 #[cfg(test)]
 mod tests {
+    use barque_pipeline::pipeline::releases::Member;
+
     use super::*;
-    use crate::pipeline::releases::Member;
 
     #[test]
     fn a_secret_shows_no_value() {

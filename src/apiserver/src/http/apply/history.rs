@@ -7,17 +7,17 @@
 use axum::body::Body;
 use barque_api::failure_output::FailureOutput;
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::User;
+use barque_pipeline::pipeline::releases::{Health, Member, Phase, Release, Ticket, UNWATCHED, has_health, health};
+use barque_pipeline::pipeline::{Consistency, Pipeline, releases};
 use barque_routes::releases::{TICKET_NAME, Workload};
 use barque_store::Snapshot;
 use http::Response;
 use serde_json::{Value, json};
 
 use super::options::switch;
-use crate::auth::User;
 use crate::http::Api;
 use crate::http::handle::Call;
-use crate::pipeline::releases::{self, Health, Member, Phase, Release, Ticket, UNWATCHED, has_health, health};
-use crate::pipeline::{Consistency, Pipeline};
 
 impl Api {
     pub(super) async fn release_history(

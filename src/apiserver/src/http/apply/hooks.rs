@@ -5,6 +5,9 @@ use barque_api::failure_output::FailureOutput;
 use barque_api::hooks::{Hooks, KIND, Outcome, Run};
 use barque_api::manifest::MAX_OBJECTS;
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::{Attributes, Decision, User};
+use barque_pipeline::pipeline::releases::Release;
+use barque_pipeline::pipeline::{Consistency, Fingerprint, RequestContext, atomic, releases};
 use barque_routes::invalid_body;
 use barque_routes::releases::{GetHooks, ReportHooks};
 use barque_store::Snapshot;
@@ -13,11 +16,8 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::options::refuse_unknown;
-use crate::auth::{Attributes, Decision, User};
 use crate::http::Api;
 use crate::http::handle::Call;
-use crate::pipeline::releases::{self, Release};
-use crate::pipeline::{Consistency, Fingerprint, RequestContext, atomic};
 
 const MAX_BYTES: usize = 1 << 20;
 /// A hook may run before and after an upgrade.

@@ -20,11 +20,19 @@ use barque_api::schema::{Faults, Limits};
 use barque_api::status::Cause;
 use barque_api::yaml::decode_yaml_documents_within;
 use barque_api::{Reason, StatusError};
+use barque_pipeline::audit;
+use barque_pipeline::audit::Trail;
+use barque_pipeline::auth::proof::Proof;
+use barque_pipeline::auth::{Attributes, User, impersonate};
+use barque_pipeline::pipeline::atomic::{Applied, Change, Intent, Item, Outcome, Recorded, Trails};
+use barque_pipeline::pipeline::releases::Asked;
+use barque_pipeline::pipeline::{Consistency, Permission, RequestContext, atomic};
 use barque_routes::releases::{
     self, Apply, GetHooks, GetReleaseStatus, ListReleases, ListRevisions, Remove, ReportHooks, RollBack,
 };
 use barque_routes::{Right, Route as _, Spec};
 use http::{Response, StatusCode};
+use options::{ReleaseOptions, refuse_unknown, switch};
 use serde_json::{Value, json};
 
 use super::Api;
@@ -34,13 +42,6 @@ use super::path::{Route, parse};
 use super::present::encode;
 use super::respond::json_response;
 use super::secrets::{self, SECRETS};
-use crate::audit::{self, Trail};
-use crate::auth::proof::Proof;
-use crate::auth::{Attributes, User, impersonate};
-use crate::pipeline::atomic::{self, Applied, Change, Intent, Item, Outcome, Recorded, Trails};
-use crate::pipeline::releases::Asked;
-use crate::pipeline::{Consistency, Permission, RequestContext};
-use options::{ReleaseOptions, refuse_unknown, switch};
 
 /// A misspelt `dryRun` must not commit, so other parameters are refused.
 const PARAMETERS: [&str; 15] = [

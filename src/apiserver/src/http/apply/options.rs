@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use barque_api::{StatusError, names};
+use barque_pipeline::pipeline::releases::Policy;
 
 use crate::http::query::Query;
-use crate::pipeline::releases::Policy;
 
 /// What an apply asks to record.
 #[derive(Debug, PartialEq, Eq)]

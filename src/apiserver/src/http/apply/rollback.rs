@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::pipeline::Consistency;
 use http::Response;
 
 use super::Caller;
@@ -9,7 +10,6 @@ use super::options::{number, refuse_unknown};
 use crate::http::Api;
 use crate::http::handle::Call;
 use crate::http::negotiate::{Offer, accepted};
-use crate::pipeline::Consistency;
 
 const PARAMETERS: [&str; 5] = ["revision", "to", "dryRun", "timeout", "pretty"];
 

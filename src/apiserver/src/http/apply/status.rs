@@ -9,6 +9,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use barque_api::validation::Fields as _;
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::{User, impersonate};
+use barque_pipeline::pipeline::releases::Release;
+use barque_pipeline::pipeline::{Consistency, attributes, releases};
 use barque_routes::releases::status::{Deleted, Live, ROUTES, WORKLOADS, selects};
 use barque_routes::releases::{GetReleaseStatus, Member};
 use barque_store::{Record, Snapshot};
@@ -17,11 +20,8 @@ use serde_json::{Value, json};
 
 use super::Caller;
 use super::history::workloads;
-use crate::auth::{User, impersonate};
 use crate::http::Api;
 use crate::http::handle::Call;
-use crate::pipeline::releases::{self, Release};
-use crate::pipeline::{Consistency, attributes};
 
 /// One snapshot, as far as the caller may read it.
 struct Reader<'a> {

@@ -16,16 +16,15 @@ mod wire;
 
 use barque_api::budget::Budget;
 use barque_api::resource::split_api_version;
+use barque_api::schema::Decoded;
 use barque_api::{Resource, StatusError};
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
-
-use crate::pipeline::Decoded;
 pub(super) use cache::{Cache, MIN_CACHE_BYTES};
 use decode::{Envelope, Limits, read_message};
 use encode::{Mismatch, write_message};
 use encoded::Variant;
 pub(super) use encoded::{Encoded, watch_frame};
+use serde_json::{Map, Value, json};
 use table::{Message, table};
 use wire::{Backwards, heading};
 

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::auth::{Attributes, User};
+use barque_pipeline::pipeline::RequestContext;
 use http::request::Parts;
 use http::{HeaderValue, Response};
 
 use super::forward::{Lease, forward};
 use crate::aggregate::{Remote, unavailable, user_headers};
-use crate::auth::{Attributes, User};
 use crate::http::Api;
 use crate::http::metrics::{Streaming, Subject};
 use crate::http::path::Route;
-use crate::pipeline::RequestContext;
 
 impl Api {
     pub(super) async fn aggregated(

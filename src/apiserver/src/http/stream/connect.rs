@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::{Object, Reason, StatusError, exec_user};
+use barque_pipeline::auth::{Attributes, User};
+use barque_pipeline::pipeline::{Consistency, Heard, RequestContext};
 use http::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -20,14 +22,12 @@ use super::container::{ExecRequest, PortRequest, choose};
 use super::forward::Upgradable;
 use super::wire::{Channels, tunnel};
 use super::{exec, portforward, websocket};
-use crate::auth::{Attributes, User};
 use crate::http::Api;
 use crate::http::handle::method_not_allowed;
 use crate::http::metrics::Streaming;
 use crate::http::path::ResourcePath;
 use crate::http::query::Query;
 use crate::http::resource::note;
-use crate::pipeline::{Consistency, Heard, RequestContext};
 
 const SPDY: &str = "SPDY/3.1";
 /// Where SPDY clients name the protocols within.

@@ -7,8 +7,6 @@ use futures::stream::BoxStream;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-pub use crate::outbound::FromPort;
-
 /// A process to start in a container, or the container's own to attach to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExecRequest {

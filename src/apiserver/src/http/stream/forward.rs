@@ -5,6 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::body::Body;
+use barque_outbound::OutboundError;
+use barque_pipeline::outbound::{Destination, Outbound};
 use bytes::Bytes;
 use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, UPGRADE};
 use http::request::Parts;
@@ -18,7 +20,6 @@ use tracing::{Instrument as _, debug};
 
 use super::closing::copy_both_ways;
 use crate::http::metrics::StreamPermit;
-use crate::outbound::{Destination, Outbound, OutboundError};
 
 /// Headers that are about one connection only.
 const HOP_BY_HOP: &[&str] = &[

@@ -8,6 +8,7 @@ use axum::body::Body;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
 use barque_api::{Reason, StatusError};
+use barque_pipeline::pipeline::{Consistency, Target};
 use barque_store::Record;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -23,7 +24,6 @@ use crate::http::present::{Include, Presenter, encode};
 use crate::http::query::{ListOptions, Query};
 use crate::http::respond::{json_response, text_response};
 use crate::http::select::Selector;
-use crate::pipeline::{Consistency, Target};
 
 /// For those who ask for something else.
 const SERVED: &str = "/healthz, /pods, /stats/summary, /metrics, /metrics/resource, \
@@ -280,11 +280,11 @@ fn measured_at(figure: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use barque_api::Object;
+    use barque_pipeline::pipeline::Measurements;
     use futures::future::BoxFuture;
     use serde_json::json;
 
     use super::*;
-    use crate::pipeline::Measurements;
     use crate::testing::Cluster;
 
     const BASE: &str = "/api/v1/nodes/n1/proxy";

@@ -3,6 +3,7 @@
 
 use axum::body::Body;
 use barque_api::{Reason, StatusError};
+use barque_pipeline::auth::{Attributes, WEBSOCKET_TOKEN};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -17,7 +18,6 @@ use super::closing::Out;
 use super::forward::Upgradable;
 use super::websocket;
 use super::wire::{Io, next_data};
-use crate::auth::{Attributes, WEBSOCKET_TOKEN};
 use crate::http::negotiate::Format;
 
 /// Bytes before each event of a watch in protobuf: a message has its length

@@ -7,12 +7,10 @@
 use std::net::IpAddr;
 
 use barque_api::{Object, Reason, StatusError};
+use barque_outbound::{OutboundError, Trust};
+use barque_pipeline::outbound::{Destination, Endpoint, HostPort, Location, Peer, PodRef, ServicePort, endpoints};
 use barque_store::Snapshot;
 use serde_json::Value;
-
-use crate::outbound::{
-    Destination, Endpoint, HostPort, Location, OutboundError, Peer, PodRef, ServicePort, Trust, endpoints,
-};
 
 /// Where clients expect a kubelet, wherever the node's agent listens.
 const KUBELET_PORT: u16 = 10_250;

@@ -27,19 +27,18 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::StatusError;
+use barque_pipeline::auth::{Attributes, User};
+pub use container::{ExecRequest, FromContainer, FromProcess, PortRequest, ToContainer, ToProcess};
+pub(super) use container::{choose, not_offered};
+use forward::Upgradable;
 use http::Response;
 use http::request::Parts;
+pub(super) use listen::Listener;
 
 use super::metrics::Subject;
 use super::path::Route;
 use super::{Api, handle};
 use crate::aggregate::{self, Remote};
-use crate::auth::{Attributes, User};
-
-pub use container::{ExecRequest, FromContainer, FromPort, FromProcess, PortRequest, ToContainer, ToProcess};
-pub(super) use container::{choose, not_offered};
-use forward::Upgradable;
-pub(super) use listen::Listener;
 
 /// Subresources that are streams.
 const PROXY: &str = "proxy";

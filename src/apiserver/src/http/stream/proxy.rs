@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::body::Body;
 use barque_api::{Object, Reason, StatusError};
+use barque_pipeline::auth::{Attributes, User};
+use barque_pipeline::outbound::Destination;
+use barque_pipeline::pipeline::{Consistency, RequestContext, Target};
 use http::header::{HOST, HeaderValue, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode, Uri};
@@ -14,13 +17,10 @@ use super::Upgradable;
 use super::forward::{Lease, forward};
 use super::links::{self, Place};
 use super::locate::{self, Id};
-use crate::auth::{Attributes, User};
 use crate::http::Api;
 use crate::http::metrics::Streaming;
 use crate::http::path::ResourcePath;
 use crate::http::resource::note;
-use crate::outbound::Destination;
-use crate::pipeline::{Consistency, RequestContext, Target};
 
 /// Path segments up to and with `proxy`.
 const SEGMENTS_IN_NAMESPACE: usize = 7;

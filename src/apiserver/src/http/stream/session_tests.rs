@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::StatusError;
+use barque_pipeline::outbound::FromPort;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -13,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::container::{ExecRequest, FromContainer, FromPort, FromProcess, PortRequest, ToContainer, not_offered};
+use super::container::{ExecRequest, FromContainer, FromProcess, PortRequest, ToContainer, not_offered};
 use super::spdy::client::Client;
 use super::websocket::masked;
 use super::wire::{Channels, tunnel};

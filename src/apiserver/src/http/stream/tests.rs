@@ -43,7 +43,9 @@ async fn tell(request: Request<Incoming>) -> Result<Response<Body>, Infallible> 
 
 async fn cluster(address: SocketAddr) -> Cluster {
     let server = ServerOptions { proxy_to_loopback: true, ..ServerOptions::default() };
-    let cluster = Cluster::with(crate::PipelineOptions::default(), server, barque_store::Limits::default()).await;
+    let cluster =
+        Cluster::with(barque_pipeline::options::PipelineOptions::default(), server, barque_store::Limits::default())
+            .await;
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"},
         "spec": {"ports": [{"name": "http", "port": 80}]},

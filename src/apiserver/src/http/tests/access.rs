@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::Resource;
+use barque_pipeline::auth::token::service_account::{LAST_USED, SECRET_TYPE};
+use barque_pipeline::auth::{Attributes, Authorizer, Decision, User};
+use barque_pipeline::pipeline::{ApiService, Permission, RequestContext, Target, attributes};
 use barque_store::Snapshot;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,9 +14,6 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::auth::token::service_account::{LAST_USED, SECRET_TYPE};
-use crate::auth::{Attributes, Authorizer, Decision, User};
-use crate::pipeline::{ApiService, Permission, RequestContext, Target, attributes};
 use crate::testing::{Answer, Cluster, config_map, pod, request};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";

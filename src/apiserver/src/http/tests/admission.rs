@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use barque_api::world::World;
+use barque_pipeline::auth::token::jwt::SigningKey;
+use barque_pipeline::auth::token::service_account::{ServiceAccountOptions, ServiceAccountTokens};
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{Pipeline, RequestContext};
 use barque_store::{Limits, MemoryStore};
 use serde_json::json;
 
-use crate::auth::token::jwt::SigningKey;
-use crate::auth::token::service_account::{ServiceAccountOptions, ServiceAccountTokens};
 use crate::http::Api;
-use crate::options::PipelineOptions;
-use crate::pipeline::{Pipeline, RequestContext};
 use crate::testing::{Cluster, Recorder};
 
 #[tokio::test]

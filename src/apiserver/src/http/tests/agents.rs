@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::StatusError;
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::outbound::{ClientConfig, FromPort, JsonCaller as _, PodDialer, PodPort};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -14,8 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use crate::options::{PipelineOptions, ServerOptions};
-use crate::outbound::{ClientConfig, FromPort, JsonCaller as _, PodDialer, PodPort};
+use crate::options::ServerOptions;
 use crate::testing::server::server;
 use crate::testing::{Cluster, add_node, add_pod};
 

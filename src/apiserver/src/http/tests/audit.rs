@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use barque_pipeline::audit::{Audit, Policy, Sink};
 use http::Method;
 use serde_json::json;
 
-use crate::audit::{Audit, Policy, Sink};
 use crate::http::Api;
 use crate::testing::{Cluster, Kept, config_map};
 
@@ -27,7 +27,7 @@ async fn who_asks_counts_whomever_they_act_as_and_strangers_are_noted() {
     let acting = [
         ("content-type", "application/json"),
         ("impersonate-user", "jane"),
-        ("impersonate-group", crate::auth::MASTERS),
+        ("impersonate-group", barque_pipeline::auth::MASTERS),
     ];
     assert_eq!(ask(Method::POST, &acting, config_map("c").to_string()).await.code, 201);
     assert_eq!(ask(Method::GET, &[("authorization", "Bearer x")], String::new()).await.code, 401);

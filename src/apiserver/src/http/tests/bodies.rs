@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
+use barque_pipeline::options::PipelineOptions;
 use barque_store::Limits;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
@@ -11,7 +12,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::http::encode_protobuf;
-use crate::options::{PipelineOptions, ServerOptions};
+use crate::options::ServerOptions;
 use crate::testing::{Answer, Cluster, config_map, pod, request};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";

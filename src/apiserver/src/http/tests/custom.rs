@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::body::Body;
+use barque_api::Object;
 use barque_api::crd::{self, naming};
-use barque_api::{Object, world::World};
+use barque_api::world::World;
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{Converter, Door, Pipeline, RequestContext};
 use barque_store::{Limits, MemoryStore, Store};
 use http::Method;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
-use crate::options::{PipelineOptions, ServerOptions};
-use crate::pipeline::{Converter, Door, Pipeline, RequestContext};
+use crate::options::ServerOptions;
 use crate::testing::{Answer, Cluster, request};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

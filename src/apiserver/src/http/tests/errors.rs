@@ -1,16 +1,18 @@
 //! What clients are told when they ask for the wrong thing.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::body::Body;
+use barque_pipeline::auth::{Attributes, User};
+use barque_pipeline::options::PipelineOptions;
 use barque_store::Limits;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use http::{Method, Uri};
 use serde_json::json;
-use std::sync::Arc;
-use std::time::Duration;
 
-use crate::auth::{Attributes, User};
-use crate::options::{PipelineOptions, ServerOptions};
+use crate::options::ServerOptions;
 use crate::testing::{Cluster, config_map, deployment, gzip, pod, request};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use barque_api::{Object, StatusError, kinds};
+use barque_pipeline::pipeline::{Door, Measurements};
 use futures::future::BoxFuture;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::pipeline::{Door, Measurements};
 use crate::testing::{Cluster, parse, pod, request};
 
 const NAMESPACE: &str = "namespaces/default";

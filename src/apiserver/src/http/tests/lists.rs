@@ -4,6 +4,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use axum::body::Body;
+use barque_pipeline::options::PipelineOptions;
 use barque_store::{Limits, Store};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,7 +12,7 @@ use http::Method;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
-use crate::options::{PipelineOptions, ServerOptions};
+use crate::options::ServerOptions;
 use crate::testing::{Answer, Cluster, config_map, pod, request};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -36,7 +37,7 @@ async fn pages_show_one_revision_whatever_happens_in_between() {
     let first = cluster.get(&format!("{CONFIG_MAPS}?limit=4")).await.expect(200);
     assert_eq!(first["kind"], "ConfigMapList");
     assert_eq!(first["metadata"]["remainingItemCount"], 6);
-    cluster.delete("configmaps", "c005", crate::pipeline::DeleteOptions::default()).await.expect("deleted");
+    cluster.delete("configmaps", "c005", barque_pipeline::pipeline::DeleteOptions::default()).await.expect("deleted");
     cluster.create("configmaps", config_map("c0055")).await.expect("created");
     let mut all = names(&first);
     let mut token = first["metadata"]["continue"].as_str().map(ToOwned::to_owned);

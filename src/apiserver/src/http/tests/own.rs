@@ -39,8 +39,8 @@ impl OwnPaths for Echo {
 
 async fn start() -> Cluster {
     let cluster = Cluster::start().await.with_roles().await;
-    let tokens = crate::auth::TokenFile::parse("guest-token,guest,7").expect("valid");
-    let identity = Arc::new(crate::auth::Authenticator::new(tokens));
+    let tokens = barque_pipeline::auth::TokenFile::parse("guest-token,guest,7").expect("valid");
+    let identity = Arc::new(barque_pipeline::auth::Authenticator::new(tokens));
     let api = Api::builder(Arc::clone(&cluster.pipeline)).identity(identity).own_paths(Arc::new(Echo)).build();
     Cluster { api, ..cluster }
 }

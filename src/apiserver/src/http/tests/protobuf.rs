@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use barque_pipeline::pipeline::{DeleteOptions, Door};
 use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
@@ -10,7 +11,6 @@ use serde_json::{Value, json};
 
 use crate::http::protobuf::{MEDIA_TYPE, watch_frame};
 use crate::http::{decode_protobuf, encode_protobuf};
-use crate::pipeline::{DeleteOptions, Door};
 use crate::testing::{Cluster, pod, request};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";

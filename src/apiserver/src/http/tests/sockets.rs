@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use barque_pipeline::options::PipelineOptions;
 use barque_store::Limits;
+use barque_tls::ServerTls;
 use http::{Request, StatusCode};
 use http_body_util::BodyExt;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -21,8 +23,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::http::{ServerTls, serve};
-use crate::options::{PipelineOptions, ServerOptions};
+use crate::http::serve;
+use crate::options::ServerOptions;
 use crate::testing::{Cluster, config_map};
 
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -196,7 +198,7 @@ async fn heads_that_never_end_are_cut() {
 #[tokio::test]
 async fn the_longest_token_reaches_the_authenticator_over_both_protocols() {
     let server = Server::start(ServerOptions::default()).await;
-    let bearer = format!("Bearer {}", "x".repeat(crate::auth::token::jwt::MAX_TOKEN_BYTES));
+    let bearer = format!("Bearer {}", "x".repeat(barque_pipeline::auth::token::jwt::MAX_TOKEN_BYTES));
     let request = || {
         let builder = Request::get("https://localhost/api/v1/pods").header("host", "localhost");
         builder.header("authorization", bearer.as_str()).body(Body::empty()).expect("a request")

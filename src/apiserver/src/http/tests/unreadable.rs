@@ -2,14 +2,16 @@
 //! earlier version stored can be read in every form, changed and deleted.
 
 use axum::body::Body;
+use barque_api::patch::PatchType;
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{DeleteOptions, Door, Patch};
 use barque_store::Limits;
 use http::Method;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use crate::http::decode_protobuf;
-use crate::options::{PipelineOptions, ServerOptions};
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType};
+use crate::options::ServerOptions;
 use crate::testing::{Cluster, config_map, pod, request};
 
 const RESERVED: &str = "$serde_json::private::RawValue";

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
+use barque_pipeline::options::PipelineOptions;
+use barque_pipeline::pipeline::{DeleteOptions, Door};
 use barque_store::Limits;
 use futures::StreamExt;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::options::{PipelineOptions, ServerOptions};
-use crate::pipeline::{DeleteOptions, Door};
+use crate::options::ServerOptions;
 use crate::testing::{Cluster, config_map, pod, request};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";

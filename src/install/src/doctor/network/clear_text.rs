@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
+use barque_admin::checks::Finding;
 use barque_network::addresses::{is_private, is_public};
-
-use crate::doctor::report::Finding;
 
 const CHECK: &str = "traffic";
 const WIREGUARD: &str = "install wireguard-tools on every node, and run \
@@ -42,8 +41,10 @@ pub(super) fn judge(own: IpAddr, candidates: &[IpAddr], has_peers: bool, is_node
 
 #[cfg(test)]
 mod tests {
+    use barque_admin::checks::Report;
+
     use super::*;
-    use crate::doctor::report::{Level, Report};
+    use crate::doctor::report::Level;
 
     fn check(addresses: &str, has_peers: bool, is_node: bool) -> Option<(Level, String)> {
         let addresses: Vec<IpAddr> = addresses.split(' ').map(|ip| ip.parse().unwrap()).collect();

@@ -10,16 +10,17 @@
 use std::io::ErrorKind;
 use std::net::IpAddr;
 
+use barque_admin::checks::Finding;
+use barque_model::pod_network::Backend;
 use barque_network::NetworkError;
 use barque_network::host::{DenyingTable, Problem, denying_tables};
 use barque_network::probe::PROBE_PORT;
 use barque_network::reachability::CLOSED_PORT;
-use barque_network::records::{Backend, cidr};
+use barque_network::records::cidr;
 
 use super::PodNetwork;
 use crate::detect;
 use crate::doctor::ports::Joiner;
-use crate::doctor::report::Finding;
 use crate::program::{ProgramError, quoted, run};
 
 const CHECK: &str = "firewall";
@@ -231,8 +232,10 @@ fn closed_ports(manager: &Manager<'_>, ports: &[Port]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use barque_admin::checks::Report;
+
     use super::*;
-    use crate::doctor::report::{Level, Report};
+    use crate::doctor::report::Level;
 
     const API: Port = Port { protocol: "tcp", number: 6443, purpose: "the API" };
 

@@ -3,13 +3,13 @@
 mod clear_text;
 pub(super) mod firewall;
 
+use barque_admin::checks::Finding;
 use barque_admin::join::ClusterNetworks;
 use barque_config::{PodNetworksConfig, ServerConfig, ServicesConfig, WireGuardConfig};
-use barque_network::records::{Backend, Settings};
+use barque_model::pod_network::{Backend, Settings};
 use barque_network::topology::Topology;
 
 use super::ports::Joiner;
-use super::report::Finding;
 use crate::detect;
 use crate::error::Error;
 

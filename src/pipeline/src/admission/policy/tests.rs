@@ -1,9 +1,10 @@
 //! Policies through the pipeline.
 
+use barque_api::patch::PatchType;
 use barque_api::{Reason, StatusError};
 use serde_json::{Value, json};
 
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Written};
+use crate::pipeline::{DeleteOptions, Door, Patch, Written};
 use crate::testing::{Cluster, config_map, deployment, pod};
 
 const POLICIES: &str = "validatingadmissionpolicies.admissionregistration.k8s.io";

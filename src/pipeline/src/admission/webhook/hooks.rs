@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::selector::LabelSelector;
+use barque_outbound::OutboundError;
 use barque_store::{Revision, Snapshot};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use super::conditions::Conditions;
 use super::rules::Rule;
 use crate::admission::metrics::Step;
-use crate::outbound::{ClientConfig, OutboundError};
+use crate::outbound::ClientConfig;
 
 /// Seconds a webhook gets when its configuration names none.
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;

@@ -1,8 +1,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::patch::PatchType;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
+use barque_outbound::OutboundError;
 use barque_store::{Draft, Key, Limits, MemoryStore, Op, RequestId, Store, Txn};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,8 +14,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::PipelineOptions;
-use crate::outbound::{ClientConfig, JsonCaller, OutboundError};
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext, Target, Written};
+use crate::outbound::{ClientConfig, JsonCaller};
+use crate::pipeline::{DeleteOptions, Door, Patch, Pipeline, RequestContext, Target, Written};
 use crate::testing::{Cluster, config_map, parse, service};
 
 const MUTATING: &str = "mutatingwebhookconfigurations.admissionregistration.k8s.io";

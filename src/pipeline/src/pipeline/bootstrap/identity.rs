@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use barque_api::member::MASTER_ADDRESS;
+use barque_api::member::MASTER_ADDRESS;
 use barque_api::world::format_micro_time;
 use barque_api::{Object, StatusError};
 use serde_json::json;

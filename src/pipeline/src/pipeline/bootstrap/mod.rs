@@ -9,14 +9,13 @@ mod roles;
 
 use barque_api::world::format_time;
 use barque_api::{Object, Reason, StatusError};
+pub use identity::{IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_NAME, MasterIdentity};
+pub use roles::reconcile as reconcile_rbac;
 use serde_json::{Value, json};
 
 use super::{Door, Pipeline, RequestContext, services};
 use crate::admission::SYSTEM_CLASSES;
 use crate::auth::token::service_account;
-
-pub use identity::{IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_ADDRESS, MASTER_NAME, MasterIdentity};
-pub use roles::reconcile as reconcile_rbac;
 
 /// Namespaces that a cluster starts with.
 pub const SYSTEM_NAMESPACES: &[&str] = &["default", "kube-system", "kube-public", "kube-node-lease"];

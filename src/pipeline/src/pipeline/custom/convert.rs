@@ -12,10 +12,11 @@ use barque_api::resource::split_api_version;
 use barque_api::validation::metadata;
 use barque_api::{Object, StatusError};
 use barque_cel::go_name;
+use barque_outbound::OutboundError;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::outbound::{ClientConfig, JsonCaller, Outbound, OutboundError};
+use crate::outbound::{ClientConfig, JsonCaller, Outbound};
 use crate::request::conversions::{Memo, Wanted};
 
 /// Most objects that a webhook is asked about at once.

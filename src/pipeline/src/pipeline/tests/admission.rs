@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use barque_api::patch::PatchType;
 use barque_api::world::World;
 use barque_api::{Object, Reason, StatusError};
+use barque_outbound::{OutboundError, Trust};
 use barque_store::{Draft, Key, Limits, MemoryStore, Op, RequestId, Store, Txn};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -13,10 +15,9 @@ use serde_json::{Value, json};
 
 use crate::admission::{AdmissionOptions, EventLimit, ImagePolicyOptions, LimitType, TolerationLimits, parse_labels};
 use crate::options::PipelineOptions;
-use crate::outbound::{ClientConfig, JsonCaller, OutboundError, Trust};
+use crate::outbound::{ClientConfig, JsonCaller};
 use crate::pipeline::{
-    Admission, AdmissionRequest, DeleteOptions, Door, FieldValidation, Patch, PatchType, Pipeline, RequestContext,
-    Target,
+    Admission, AdmissionRequest, DeleteOptions, Door, FieldValidation, Patch, Pipeline, RequestContext, Target,
 };
 use crate::testing::{Cluster, Recorder, config_map, parse, pod, service};
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_api::patch::PatchType;
 use barque_api::schema::Faults;
 use barque_api::world::World;
 use barque_api::{Object, Reason};
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use crate::auth::rbac::{ROLE_BINDINGS, ROLES};
 use crate::auth::{Attributes, Decision, User};
 use crate::options::PipelineOptions;
-use crate::pipeline::{Consistency, DeleteOptions, Door, Patch, PatchType, Pipeline, RequestContext};
+use crate::pipeline::{Consistency, DeleteOptions, Door, Patch, Pipeline, RequestContext};
 use crate::testing::{Cluster, config_map, parse};
 
 /// A follower: what others write reaches it only when it asks.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use barque_api::Object;
+use barque_api::patch::PatchType;
 use barque_runtime::{Client as _, EventSource, Write, WriteKind};
 use barque_store::Term;
 use serde_json::{Value, json};
 
-use crate::pipeline::{DeleteOptions, Door, Patch, PatchType, PipelineClient};
+use crate::pipeline::{DeleteOptions, Door, Patch, PipelineClient};
 use crate::shape::scale_managers;
 use crate::testing::{Cluster, config_map, deployment, parse, pod};
 

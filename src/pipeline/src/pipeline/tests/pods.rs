@@ -1,10 +1,11 @@
 //! Binding and eviction.
 
 use barque_api::Reason;
+use barque_api::patch::PatchType;
 use barque_store::Store as _;
 use serde_json::{Value, json};
 
-use crate::pipeline::{DeleteOptions, Departure, Door, Patch, PatchType, RequestContext};
+use crate::pipeline::{DeleteOptions, Departure, Door, Patch, RequestContext};
 use crate::testing::{Cluster, deployment, parse, pod};
 
 async fn bind(cluster: &Cluster, name: &str, node: &str) -> Result<(), barque_api::StatusError> {

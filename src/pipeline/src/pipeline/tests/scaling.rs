@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use barque_api::patch::PatchType;
 use barque_api::{Object, StatusError};
 use serde_json::{Value, json};
 
 use crate::pipeline::atomic::{self, Item};
-use crate::pipeline::{Door, Patch, PatchType, RequestContext};
+use crate::pipeline::{Door, Patch, RequestContext};
 use crate::shape::scale_managers;
 use crate::testing::{Cluster, deployment, parse};
 

@@ -5,14 +5,13 @@ use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 
 use barque_api::Reason;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::patch::PatchType;
 use barque_api::world::{Clock, Entropy, SystemEntropy, World};
 use barque_store::{EventKind, Limits, MemoryStore, RequestId, Store, Term};
 use serde_json::{Value, json};
 
 use crate::options::PipelineOptions;
-use crate::pipeline::{
-    DeleteOptions, Door, FieldValidation, Patch, PatchType, Pipeline, RequestContext, is_stale_term,
-};
+use crate::pipeline::{DeleteOptions, Door, FieldValidation, Patch, Pipeline, RequestContext, is_stale_term};
 use crate::testing::{Cluster, config_map, deployment, parse};
 
 #[tokio::test]

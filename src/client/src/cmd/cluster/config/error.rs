@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
-use barque_config::{ConfigError, Problem};
+use barque_config::ConfigError;
+use barque_input::Problem;
 use barque_process::files::FileError;
 
 use crate::cmd::remedy::Remedy;

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::GetSettings;
-use barque_config::Problem;
 use barque_config::cluster_settings::ClusterSettings;
+use barque_input::Problem;
 use barque_process::errln;
 use clap::Subcommand;
 use serde_json::{Value, json};
