@@ -50,7 +50,6 @@ impl<'a> Options<'a> {
 }
 
 /// A successful response.
-#[non_exhaustive]
 pub struct Reply<T> {
     /// As declared.
     pub body: T,
@@ -60,7 +59,6 @@ pub struct Reply<T> {
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the fields explain themselves")]
 pub enum CallError {
     /// No complete response arrived.

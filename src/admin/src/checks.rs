@@ -7,7 +7,6 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[doc(hidden)]
-#[non_exhaustive]
 pub enum Level {
     Ok,
     /// Works badly, or could not be checked.
@@ -47,7 +46,6 @@ impl Finding {
 
 /// All findings.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     #[doc(hidden)]
     pub findings: Vec<Finding>,

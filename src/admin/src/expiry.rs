@@ -37,7 +37,6 @@ pub fn notice(start: Option<Timestamp>, end: Timestamp, now: Timestamp) -> Optio
 
 /// A certificate that expires soon, or is not valid now.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Overdue {
     /// What the user is told.
     pub line: String,

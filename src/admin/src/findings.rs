@@ -17,7 +17,6 @@ use crate::operations::Operation;
 /// The part of a cluster that a finding is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Area {
     Masters,
@@ -72,7 +71,6 @@ impl Area {
 /// How urgent something is. The names are those of Prometheus' convention.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Severity {
     /// It normally ends by itself, as an upgrade does.
     Info = 0,
@@ -93,7 +91,6 @@ impl fmt::Display for Severity {
 
 /// A problem, or something that could not be checked. Masters of 0.3.0 send only the first three fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// What it is about.
     pub area: Area,
@@ -191,7 +188,6 @@ impl Finding {
 
 /// What `/barque/v1/cluster?full=true` adds to the status.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Health {
     /// Everything in `problems`, in the same order, and then the advisory ones.
     pub findings: Vec<Finding>,
@@ -238,7 +234,6 @@ pub enum NewestBackup {
 /// The scheduled backups as one master sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupHealth {
     /// Their interval.
     pub every_minutes: u64,

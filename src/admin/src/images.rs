@@ -7,7 +7,6 @@ use serde_json::Value;
 /// The shipped images of a namespace, or of all.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ImageList {
     /// By name.
     pub items: Vec<ShippedImage>,
@@ -27,7 +26,6 @@ pub struct ImageList {
 /// An image that is about to be shipped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NewImage {
     /// Its name and files.
     pub contents: Contents,
@@ -50,7 +48,6 @@ impl NewImage {
 /// An image that the cluster has a record of.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ShippedImage {
     /// As it was sent.
     #[serde(flatten)]
@@ -77,7 +74,6 @@ impl ShippedImage {
 /// What the client must send.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Upload {
     /// The node that takes the files. Empty in a dry run.
     pub node: String,
@@ -89,7 +85,6 @@ pub struct Upload {
 
 /// How much of a file a node has.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Position {
     /// The file.
     pub file: Digest,
@@ -107,7 +102,6 @@ impl Position {
 /// How far the cluster is with an uploaded image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Replication {
     /// Docker has accepted it, and it has all its copies.
     pub is_done: bool,
@@ -122,7 +116,6 @@ pub struct Replication {
 /// The cluster's settings that commands follow.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ImageDefaults {
     /// `images.pinComposeProjects`.
     pub pin_compose_projects: bool,
@@ -136,7 +129,6 @@ pub struct ImageDefaults {
 
 /// Where a tag is looked up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum TagSource {
     /// On the nodes, then in the present pin, and then in the registry.
     #[default]
@@ -150,7 +142,6 @@ pub enum TagSource {
 /// A tag to resolve, as a Pod of the namespace would.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TagQuery {
     /// Without a digest.
     pub image: String,
@@ -169,7 +160,6 @@ pub struct TagQuery {
 /// What a tag stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", content = "value", rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Resolution {
     /// This digest, with `sha256:`.
     Digest(String),

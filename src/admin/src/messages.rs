@@ -65,7 +65,6 @@ pub enum NodeAdmission {
 /// A certificate, and a request that is signed with its key. Both are PEM.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct InvalidCertificate {
     pub certificate: String,
     pub request: String,
@@ -105,7 +104,6 @@ pub struct OwnHealth {
 
 /// The same with what that master finds by itself.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct OwnReport {
     #[serde(flatten)]
     pub health: OwnHealth,
@@ -192,7 +190,6 @@ pub struct Survival {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Teams {
     /// Whether the admission plugin `NamespaceIsolation` is on.
     pub isolation: bool,

@@ -9,7 +9,6 @@ pub const MAX_MUTE_MINUTES: u64 = 7 * 24 * 60;
 
 /// The mute in force.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Muted {
     /// Its end, RFC 3339; `None` if notifications are not muted.
     pub until: Option<String>,
@@ -17,7 +16,6 @@ pub struct Muted {
 
 /// One master's attempt to send a test to one receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Delivery {
     /// The master's name.
     pub master: String,
@@ -36,7 +34,6 @@ impl Delivery {
 
 /// The result of a test.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Deliveries {
     /// By master and receiver.
     pub deliveries: Vec<Delivery>,
@@ -45,7 +42,6 @@ pub struct Deliveries {
 /// A time in which a master was off or reached no quorum. It is given in ages, so clocks need not agree.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Gap {
     /// `None` if the master never had a quorum before.
     pub began_ago_ms: Option<u64>,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Kind {
     Upgrade,
@@ -34,7 +33,6 @@ impl fmt::Display for Kind {
 /// An operation that has begun and not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Operation {
     /// What it does.
     pub kind: Kind,

@@ -13,7 +13,6 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Asks a master to connect to the joining machine.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct PortCheck {
     /// Id of the token.
     pub token_id: String,
@@ -40,7 +39,6 @@ impl PortCheck {
 /// What one master found.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct PortReport {
     /// What the token admits.
     pub role: Entrant,
@@ -62,7 +60,6 @@ impl PortReport {
 /// Where a member listens.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MemberPorts {
     /// Its name.
     pub name: String,

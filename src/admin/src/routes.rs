@@ -44,7 +44,6 @@ routes! {
     /// Changes nothing, and says what a join with this token requires.
     CheckJoin {} body: JoinCheck = POST "/join/check" => 200 JoinRequirements, JoinToken, Always;
     /// Changes nothing. The master connects to the joining machine, and lists the members' ports.
-    #[non_exhaustive]
     CheckJoinPorts {} body: PortCheck = POST "/join/ports" => 200 PortReport, JoinToken, Always;
     /// The cluster as one master sees it.
     GetStatus {} = GET "/cluster" => 200 Status, Url, Always;
@@ -53,25 +52,18 @@ routes! {
     /// Another master's part in it.
     GetOwnHealth {} = POST "/cluster/health/own" => 200 OwnHealth, Master, Always;
     /// The same with that master's findings. One of 0.3.0 ignores the parameter.
-    #[non_exhaustive]
     GetOwnReport { findings: bool } = POST "/cluster/health/own" if "findings" => 200 OwnReport, Master, Always;
     /// What has happened from `since` until `until`, which are RFC 3339 or empty. It needs no quorum.
-    #[non_exhaustive]
     GetTimeline { since: String, until: String } = GET "/cluster/timeline" => 200 Timeline, Url, Always;
     /// Another master's times without a quorum.
-    #[non_exhaustive]
     ListOwnGaps {} = POST "/cluster/gaps/own" => 200 Vec<Gap>, Master, Always;
     /// Has every master send a test to every receiver.
-    #[non_exhaustive]
     TestNotifications {} = POST "/cluster/notifications/test" => 200 Deliveries, Url, IfNotExecuted;
     /// Another master's part in it.
-    #[non_exhaustive]
     TestOwnNotifications {} = POST "/cluster/notifications/test/own" => 200 Vec<Delivery>, Master, IfNotExecuted;
     /// Mutes all notifications from now on.
-    #[non_exhaustive]
     Mute { minutes: u64, reason: String } = POST "/cluster/notifications/mute" => 200 Muted, Url, Always;
     /// Ends the mute.
-    #[non_exhaustive]
     Unmute {} = DELETE "/cluster/notifications/mute" => 200 Muted, Url, Always;
     /// The unfinished operations.
     ListOperations {} = GET "/cluster/operations" => 200 OperationList, Url, Always;
@@ -100,11 +92,9 @@ routes! {
     PromoteMember { member: String } =
         POST "/cluster/members/{member}/promote" => 200 ChangedMember, Url, IfNotExecuted;
     /// Takes the restart lock for a member that its own machine is about to restart.
-    #[non_exhaustive]
     TakeRestartLock { member: String } =
         POST "/cluster/members/{member}/restart-lock" => 200 ChangedMember, Url, Always;
     /// Releases it.
-    #[non_exhaustive]
     ReleaseRestartLock { member: String } =
         DELETE "/cluster/members/{member}/restart-lock" => 200 ChangedMember, Url, Always;
 
@@ -180,23 +170,18 @@ routes! {
     /// Deletes the directory that a move leaves behind, with the same response.
     CleanUpVolume { name: String } body: Move = POST "/volumes/{name}/cleanup" => 200 Raw, Url, IfNotExecuted;
     /// Changes nothing, and chooses the node for new claims. As for the next, the handler authorizes by the namespace.
-    #[non_exhaustive]
     CheckVolumeImport { namespace: String } body: ImportPlan =
         POST "/volume-imports/{namespace}" => 200 ImportPlace, Authenticated, Always;
     /// Passes a chunk of [an import](barque_api::volume_import) on to the claim's node. An empty one asks for the progress.
-    #[non_exhaustive]
     WriteVolumeImport { namespace: String, claim: String, uid: String, attempt: u64, offset: u64 } body: Raw =
         PUT "/volume-imports/{namespace}/{claim}" => 200 ImportProgress, Authenticated, Always;
 
     /// Which RBD images the cluster may write to. Nodes have no role that would grant the URL.
-    #[non_exhaustive]
     GetCephOwnership {} = GET "/ceph/ownership" => 200 Ownership, Authenticated, Always;
     /// Takes over the RBD images of earlier epochs. Without `confirm` it changes nothing.
-    #[non_exhaustive]
     AdoptCephVolumes { confirm: bool } = POST "/ceph/adoption" => 200 Adoption, ClusterAdmin("adopt volumes"), Always;
     /// The RBD images in the cluster's pools, also those without a volume. Of these, the first 50 are inspected,
     /// or only `image`, which is `POOL/IMAGE`.
-    #[non_exhaustive]
     ListCephImages { image: String } = GET "/ceph/images" => 200 CephImageList, ClusterAdmin("list Ceph's images"), Always;
 
     /// The backups of a namespace's claims, or of all. As for the next four, the handler authorizes by the claims.
@@ -218,70 +203,52 @@ routes! {
     DeleteVolumeBackups { namespace: String, claim: String, id: String } =
         DELETE "/volume-backups/{namespace}/{claim}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
     /// The same for the repositories that are `corrupt`, or `inherited` from before a restore of the cluster.
-    #[non_exhaustive]
     DeleteVolumeRepositories { namespace: String, claim: String, which: String, id: String, force: bool } =
         DELETE "/volume-backups/{namespace}/{claim}/repositories/{which}" => 200 Deleted, ClusterAdmin("delete backups"), Always;
     /// Declares the claim's present data right. The response is the claim as it was.
-    #[non_exhaustive]
     AcceptVolumeBackups { namespace: String, claim: String } =
         POST "/volume-backups/{namespace}/{claim}/accept" => 200 ClaimBackups, Authenticated, IfNotExecuted;
     /// Has all data of the claim's backups read back soon.
-    #[non_exhaustive]
     VerifyVolumeBackups { namespace: String, claim: String } =
         POST "/volume-backups/{namespace}/{claim}/verify" => 202 ClaimBackups, Authenticated, Always;
     /// Puts a copy of the claim into service; with an empty `copy`, the one that was before. Without `confirm` it changes nothing.
-    #[non_exhaustive]
     UseVolumeCopy { namespace: String, claim: String, copy: String, confirm: bool } =
         POST "/volume-backups/{namespace}/{claim}/copy" => 202 VolumeCopy, Authenticated, IfNotExecuted;
     /// The copies of node-local volumes that are out of service.
-    #[non_exhaustive]
     ListVolumeCopies {} = GET "/volume-copies" => 200 VolumeCopyList, Url, Always;
     /// Deletes one of them. Without `confirm` it changes nothing.
-    #[non_exhaustive]
     DeleteVolumeCopy { id: String, node: String, confirm: bool } =
         DELETE "/volume-copies/{id}" => 200 VolumeCopy, ClusterAdmin("delete copies of volumes"), IfNotExecuted;
 
     /// The cluster's settings that commands follow.
-    #[non_exhaustive]
     GetImageDefaults {} = GET "/images/defaults" => 200 ImageDefaults, Authenticated, Always;
     /// The shipped images of a namespace, or of all. As for the next five, the handler authorizes by the namespace's workloads.
-    #[non_exhaustive]
     ListImages { namespace: String } = GET "/images" => 200 ImageList, Authenticated, Always;
     /// Begins or resumes an upload. A dry run only checks the platform and the namespace's limit.
-    #[non_exhaustive]
     BeginImage { dry_run: bool } body: NewImage = POST "/images" => 200 Upload, Authenticated, Always;
     /// Passes a chunk of a file on to the node. The response says where to go on.
-    #[non_exhaustive]
     WriteImage { image: String, node: String, file: String, offset: u64, gzip: bool } body: Raw =
         PUT "/images/chunks" => 200 Position, Authenticated, Always;
     /// Has the node load the image, and copies it to a second zone. It waits a few seconds, and is repeated until it is done.
-    #[non_exhaustive]
     CommitImage { image: String, node: String } = POST "/images/commit" => 200 Replication, Authenticated, Always;
     /// Deletes an image that nothing needs; with `incomplete`, only if its upload never ended. The response is what was deleted.
-    #[non_exhaustive]
     DeleteImage { image: String, incomplete: bool } = DELETE "/images" => 200 ImageList, Authenticated, Always;
     /// What a tag stands for now. It pulls nothing, so dry runs use it too.
-    #[non_exhaustive]
     ResolveTag { namespace: String } body: TagQuery = POST "/images/resolve" => 200 Resolution, Authenticated, Always;
 
     /// A node's last hour of CPU and memory use, as this master has sampled it. As for the next, the handler
     /// authorizes by the metrics API, and no quorum is needed.
-    #[non_exhaustive]
     GetNodeUsage { name: String } = GET "/usage/nodes/{name}" => 200 UsageHistory, Authenticated, Always;
     /// The same for a Deployment, StatefulSet, DaemonSet or Job.
-    #[non_exhaustive]
     GetWorkloadUsage { namespace: String, uid: String } =
         GET "/usage/workloads/{namespace}/{uid}" => 200 UsageHistory, Authenticated, Always;
 
     /// The versions of the cluster's settings, redacted. Like the next two, it needs no quorum.
-    #[non_exhaustive]
     GetSupportSettings {} = GET "/support/settings" => 200 Value, ClusterAdmin("collect a support bundle"), Always;
     /// The state of `nodes`, `pods` or `events`. `after` is empty, or the previous page's `next`.
-    #[non_exhaustive]
     ListSummaries { resource: String, after: String } = GET "/support/summaries/{resource}" => 200 Page,
         ClusterAdmin("collect a support bundle"), Always;
     /// The log, checks, metrics and options of one of the `masters` or `nodes`.
-    #[non_exhaustive]
     GetMachineReport { kind: String, name: String, since_seconds: u64 } =
         GET "/support/machines/{kind}" => 200 MachineReport, ClusterAdmin("collect a support bundle"), Always;
 

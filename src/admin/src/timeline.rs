@@ -11,7 +11,6 @@ use crate::findings::Severity;
 /// What an entry is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Kind {
     /// A finding began, grew or ended.
     Problem,
@@ -42,7 +41,6 @@ impl fmt::Display for Kind {
 /// One thing that happened. Masters store it in this form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Entry {
     /// When, RFC 3339. For an outage, when it began.
     pub time: String,
@@ -81,7 +79,6 @@ impl Entry {
 /// The entries of a period.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Timeline {
     /// Oldest first.
     pub entries: Vec<Entry>,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// What one master has sampled of a node or a workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct UsageHistory {
     /// That master's clock, in seconds of Unix time.
     pub now: i64,
@@ -18,7 +17,6 @@ pub struct UsageHistory {
 /// One moment. Without a new report from a node, it has neither `cpu` nor `memory`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Sample {
     /// In seconds of Unix time.
     pub time: i64,
@@ -41,7 +39,6 @@ pub struct Sample {
 
 /// Of a workload, sums over its measured Pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Amounts {
     /// Of a node, what the whole machine uses.
     pub used: u64,

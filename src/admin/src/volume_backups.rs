@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 /// The response to `GET /barque/v1/volume-backups`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ClaimBackupsList {
     /// Whether the cluster backs volumes up.
     pub enabled: bool,
@@ -21,7 +20,6 @@ pub struct ClaimBackupsList {
 /// The backups of one claim, which may have been deleted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ClaimBackups {
     /// Its namespace.
     pub namespace: String,
@@ -57,7 +55,6 @@ pub struct ClaimBackups {
 /// Which backup is the right one for a claim, and whether it can be relied on.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ClaimLineage {
     /// The last good backup that the present data descends from. It may be another claim's.
     pub current: Option<VolumeBackup>,
@@ -103,7 +100,6 @@ pub struct ClaimLineage {
 /// Two backups of a claim, of which either may be the right one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct BackupChoice {
     /// The last one of the claim, or of the later claim.
     pub newest: VolumeBackup,
@@ -115,7 +111,6 @@ pub struct BackupChoice {
 
 /// See [`BackupChoice`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ChoiceReason {
     /// The backups have shrunk.
     Shrunk,
@@ -191,7 +186,6 @@ impl ClaimBackups {
 /// One backup of a claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct VolumeBackup {
     /// The start of restic's id of the snapshot.
     pub id: String,
@@ -211,7 +205,6 @@ pub struct VolumeBackup {
 /// Where a backup comes from, and what speaks against it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct BackupLineage {
     /// The epoch of the cluster that took it.
     pub epoch: u32,
@@ -278,7 +271,6 @@ impl VolumeBackup {
 /// The body of `POST /barque/v1/volume-backups/NAMESPACE/CLAIM/restore`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RestoreRequest {
     /// The id of a backup of any claim in the namespace. With `abandon`, empty is the claim's current one, or none for an anchor.
     pub backup: String,
@@ -289,7 +281,6 @@ pub struct RestoreRequest {
 
 /// The response to `DELETE /barque/v1/volume-backups/NAMESPACE/CLAIM`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Deleted {
     /// Nothing is left.
     pub done: bool,

@@ -7,7 +7,6 @@ use crate::volume_backups::{age, size};
 /// The response to `GET /barque/v1/volume-copies`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct VolumeCopyList {
     /// By namespace and claim.
     pub items: Vec<VolumeCopy>,
@@ -15,7 +14,6 @@ pub struct VolumeCopyList {
 
 /// What a copy is to the one that its claim should have.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CopyState {
     /// It is that one, but on another node than the volume.
     Current,
@@ -34,7 +32,6 @@ pub enum CopyState {
 /// One directory on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct VolumeCopy {
     /// As the commands take it.
     pub id: String,

@@ -67,7 +67,6 @@ pub enum Progress {
 /// The body of `POST /barque/v1/volume-imports/NAMESPACE`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ImportPlan {
     /// They all get one node.
     pub claims: Vec<PlannedClaim>,
@@ -80,7 +79,6 @@ pub struct ImportPlan {
 /// A claim that is to be filled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PlannedClaim {
     /// As it is stored, or would be.
     pub claim: serde_json::Map<String, serde_json::Value>,
@@ -90,7 +88,6 @@ pub struct PlannedClaim {
 
 /// The response to that.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ImportPlace {
     /// Of those that can take the claims, the one with the most room.
     pub node: String,
@@ -106,7 +103,6 @@ impl ImportPlace {
 /// The response to `PUT /barque/v1/volume-imports/NAMESPACE/CLAIM`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ImportProgress {
     /// How much of the stream the node has taken. A chunk that it has not taken is sent again.
     pub offset: u64,
@@ -124,7 +120,6 @@ impl ImportProgress {
 /// The response to `POST /barque/v1/ceph/adoption`: the state before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Adoption {
     /// The cluster was restored or recovered, and has not adopted since.
     pub is_needed: bool,
@@ -137,7 +132,6 @@ pub struct Adoption {
 
 /// The response to `GET /barque/v1/ceph/images`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CephImageList {
     /// By pool and name.
     pub items: Vec<CephImage>,
@@ -146,7 +140,6 @@ pub struct CephImageList {
 /// An RBD image.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct CephImage {
     /// Its pool.
     pub pool: String,
@@ -167,7 +160,6 @@ pub struct CephImage {
 
 /// An `rbd` PersistentVolume of an earlier epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AdoptedVolume {
     /// Its name.
     pub name: String,

@@ -39,7 +39,6 @@ pub type PortInputs = Pin<Box<dyn Stream<Item = Result<PortInput, tonic::Status>
 
 /// A kubelet endpoint whose content depends on the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Page {
     /// `/metrics`.
     Metrics,

@@ -9,7 +9,6 @@ const MAX_MESSAGE_BYTES: usize = 1_024;
 /// Only for those who may read the log of this Pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct FailureOutput {
     /// Of the Pod, which need not be the release's.
     pub namespace: String,

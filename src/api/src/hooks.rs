@@ -41,7 +41,6 @@ pub fn name(object: &Value) -> String {
 /// The hooks of one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Hooks {
     /// Who applied the manifests. The master sets it.
     pub author: String,
@@ -59,7 +58,6 @@ pub struct Hooks {
 
 /// One hook in one phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Run {
     /// One of Helm's, or `run-first`.
     pub phase: String,
@@ -73,7 +71,6 @@ pub struct Run {
 
 /// Where a run stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Outcome {
     /// No command has seen its end.
     Pending,

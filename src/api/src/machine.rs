@@ -35,7 +35,6 @@ pub const DUPLICATE: &str = "DuplicateMachine";
 /// What a copy of a machine's disk does not share with its original.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct MachineIdentity {
     /// Random, and new after each boot.
     pub instance: String,

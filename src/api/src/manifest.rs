@@ -31,7 +31,6 @@ pub const CAUSE_UNWATCHED: &str = "ReleasesUnwatched";
 /// What the message of a release's revision says, for programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RevisionDetails {
     /// It removed the release.
     pub is_removal: bool,
@@ -57,7 +56,6 @@ pub const CAUSE_DUPLICATE: &str = "DuplicateObject";
 /// What the message about a rejected object says, for programs. Masters up to 0.4.0 send only the message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RejectionDetails {
     /// Such as `configmap/a`.
     pub name: String,

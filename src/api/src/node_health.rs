@@ -35,7 +35,6 @@ const OFF_TAINTS: [&str; 2] = ["node.kubernetes.io/out-of-service", "node.cloudp
 
 /// What can be wrong with a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FaultKind {
     /// It sends no heartbeats. Its other conditions are stale, and are ignored.
     Silent,
@@ -109,7 +108,6 @@ impl FaultKind {
 
 /// One fault, and what shows it.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Fault<'a> {
     /// What is wrong.
     pub kind: FaultKind,
@@ -121,7 +119,6 @@ pub struct Fault<'a> {
 
 /// All that is wrong with a node. A cordon is no fault.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Verdict<'a> {
     /// A lack of readiness comes first, and the stages of a filling disk follow, the worst first.
     pub faults: Vec<Fault<'a>>,

@@ -35,7 +35,6 @@ pub fn is_provisioned(volume: &crate::Object) -> bool {
 
 /// A cluster between two restores. An image's metadata names the one that may write to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Owner {
     /// The UID of the namespace `kube-system`, which a restore keeps.
     pub cluster: String,
@@ -59,7 +58,6 @@ impl fmt::Display for Owner {
 /// Which images a cluster may map for writing, grow and delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Ownership {
     /// The cluster itself.
     pub owner: Owner,
@@ -69,7 +67,6 @@ pub struct Ownership {
 
 /// Why an image is not this cluster's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NotOwned {
     /// It belongs to an earlier epoch.
     #[error(

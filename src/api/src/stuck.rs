@@ -8,7 +8,6 @@ pub const INTERRUPTED: &str = "Interrupted";
 
 /// The `reason` of a waiting container, or of an Event about its Pod, that means a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stuck {
     /// The last pull failed.
     ErrImagePull,

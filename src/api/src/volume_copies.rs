@@ -27,7 +27,6 @@ pub fn new_id(uid: &str) -> String {
 
 /// Of one copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Identity {
     /// Unique.
     pub id: String,
@@ -38,7 +37,6 @@ pub struct Identity {
 
 /// What one copy is to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Relation {
     /// They are one.
     Same,
@@ -90,7 +88,6 @@ impl Identity {
 /// The copy that a node is to put into service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Source {
     /// The PersistentVolume that it was a copy of, which may be an earlier claim's.
     pub volume: String,
@@ -103,7 +100,6 @@ pub struct Source {
 /// The cluster's record of a volume's current copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Current {
     /// Of that copy.
     #[serde(flatten)]

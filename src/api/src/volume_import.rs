@@ -37,7 +37,6 @@ static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
 
 /// The latest attempt to fill a claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Import {
     /// Rises with each attempt. The node refuses earlier ones.
     pub attempt: u64,
@@ -70,7 +69,6 @@ pub fn requested_bytes(claim: &Object) -> Option<u64> {
 /// One line of the stream. A path is relative, without `.` and `..`, and empty for the top directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the fields explain themselves")]
 pub enum Record {
     /// Missing parents are created. A directory comes after its content, which would change its time.
@@ -84,7 +82,6 @@ pub enum Record {
 /// The type of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Kind {
     Directory,
@@ -95,7 +92,6 @@ pub enum Kind {
 
 /// All that is copied of a file, except its names and content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "as in stat(2)")]
 pub struct Inode {
     pub kind: Kind,

@@ -48,7 +48,6 @@ pub enum Phase {
 
 /// Why a restore does not advance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Cause {
     /// The node's disk is too small.
     NoRoom,
@@ -70,7 +69,6 @@ pub enum Cause {
 /// A restore that has not finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Restore {
     /// Unique. The node stores it beside the copy.
     pub id: String,

@@ -14,7 +14,6 @@ const MAX_EPOCHS: usize = 64;
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct History {
     /// Those after epoch 0, ascending.
     epochs: Vec<u32>,

@@ -55,7 +55,6 @@ impl Runner for HostRunner {
 
 /// How a user authenticates.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Credential {
     /// The key, in base64.
     Key(String),

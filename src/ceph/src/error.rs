@@ -7,7 +7,6 @@ use crate::keys::AES_KEY_REMEDY;
 
 /// The texts end up in events and findings. None holds a key.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A value cannot be passed to Ceph's programs.
     #[error("{value:?} is not a valid Ceph {what}")]

@@ -15,7 +15,6 @@ const STORED_PREFIX: &str = "metadata_";
 
 /// From `rbd info`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
 pub struct Info {
     /// Differs for each image that is created in a pool.
     pub id: String,

@@ -16,7 +16,6 @@ const WRITER: &str = "barque.writer.";
 
 /// A client that may write to the image, until it removes this record or is blocklisted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Writer {
     /// Its node.
     pub node: String,
@@ -34,7 +33,6 @@ impl Writer {
 /// The claim that an image was last bound to, with what it takes to give it a PersistentVolume again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ImageClaim {
     /// The claim's namespace.
     pub namespace: String,
@@ -50,7 +48,6 @@ pub struct ImageClaim {
 
 /// Barque's keys of an image. `rbd cp` and `rbd clone` copy them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Metadata {
     /// `None` until a cluster creates the image or first writes to it.
     pub owner: Option<Owner>,

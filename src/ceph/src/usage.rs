@@ -14,7 +14,6 @@ const DIFF_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// An exclusive or advisory lock. It outlasts its client.
 #[derive(Debug, Deserialize)]
-#[non_exhaustive]
 pub struct Lock {
     /// The address of its client.
     pub address: String,

@@ -21,7 +21,6 @@ pub use tree::{PodCgroup, Tree, remove_abandoned};
 
 /// Why a cgroup could not be found or changed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// No hierarchy is mounted.
     #[error("no cgroup file system is mounted")]

@@ -5,7 +5,6 @@ use crate::hosts::BedError;
 
 /// A program on a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Program {
     /// Its master and its agent, whichever it has.
     Barque,
@@ -21,7 +20,6 @@ pub enum Program {
 
 /// One fault. Whom it hits, and when, is up to the caller of [`inject`](crate::inject()).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fault {
     /// SIGKILL. Healing starts the program again.
     Kill(Program),
@@ -109,7 +107,6 @@ impl Fault {
 
 /// Why a fault cannot be injected or healed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FaultError {
     /// The machines are processes or namespaces, and no whole hosts.
     #[error("this fault needs test hosts")]
@@ -128,7 +125,6 @@ pub enum FaultError {
     DockerRuns,
     /// There is no process to hit.
     #[error("{program:?} does not run on {machine}")]
-    #[non_exhaustive]
     NotRunning {
         /// Which.
         program: Program,

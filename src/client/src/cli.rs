@@ -22,7 +22,6 @@ pub trait Commands: Subcommand + Debug {
 
 /// A parsed command line.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Cli<L: Commands> {
     /// The command to run.
     pub command: Invocation<L>,
@@ -68,7 +67,6 @@ impl<L: Commands> Cli<L> {
 
 /// The command to run.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Invocation<L: Commands> {
     #[command(flatten)]
     Local(L),

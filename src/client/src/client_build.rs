@@ -13,7 +13,6 @@ use crate::remote::runtime;
 
 /// The command to run.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum ClientCommand {
     /// Inject faults and measure client impact.
     Drill(Box<DrillCommand>),

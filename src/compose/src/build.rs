@@ -49,7 +49,6 @@ impl Build {
 
 /// A service that can be built or pulled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OptionalBuild {
     /// Its name in the Compose file.
     pub service: String,

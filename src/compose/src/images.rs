@@ -70,7 +70,6 @@ pub(crate) struct RunningPod {
 
 /// An image that a node is to describe.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Inspection {
     /// The image.
     pub image: String,

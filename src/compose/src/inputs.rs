@@ -9,7 +9,6 @@ const MAX_NAME_BYTES: usize = 1_024;
 
 /// What a build reads.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Inputs {
     /// The Dockerfile's text.
     pub dockerfile: String,

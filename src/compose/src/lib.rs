@@ -128,7 +128,6 @@ pub struct Options {
 
 /// What a caller with a cluster has decided. The default changes nothing.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Choices {
     /// The caller ships what it builds, so a service without `image` is built even without a registry.
     pub ships: bool,

@@ -13,7 +13,6 @@ const IMAGE_CONTEXT: &str = "docker-image://";
 
 /// How to build a service's image. Paths start at the project's directory. It holds secrets, so it has no `Debug`.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Recipe {
     /// What every builder understands.
     pub build: Build,

@@ -10,7 +10,6 @@ pub const COPIED: &str = "barque.dev/copied";
 
 /// The result of [`volumes`](crate::volumes()).
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Volumes {
     /// The project's name in Docker's labels.
     pub docker_project: String,
@@ -22,7 +21,6 @@ pub struct Volumes {
 
 /// A claim of a project.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Volume {
     /// What the file has in its place.
     pub origin: Origin,
@@ -32,7 +30,6 @@ pub struct Volume {
 
 /// What a claim stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Origin {
     /// The volume that has this name in Docker.
     Named(String),

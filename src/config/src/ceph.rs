@@ -7,7 +7,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// The Ceph behind the StorageClass `ceph`; see docs/applications/ceph.md.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CephConfig {
     /// Host names or addresses, each with an optional port.
     #[serde(deserialize_with = "monitors")]

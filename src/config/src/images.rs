@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// Copies, pins, backups and garbage collection of images (RFD 0027). Shipping needs no setting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct ImagesConfig {
     /// Whether a node that fails to pull an image gets another node's copy.
     #[serde(skip_serializing_if = "Option::is_none")]

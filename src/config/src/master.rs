@@ -22,7 +22,6 @@ use crate::traefik::TraefikConfig;
 /// A master's configuration (`barque server --config FILE`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "MasterFile", into = "MasterFile")]
-#[non_exhaustive]
 pub struct MasterConfig {
     /// The options of 0.3.0, to which this type dereferences.
     pub base: ServerConfig,

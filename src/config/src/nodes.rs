@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// What nodes write into their configuration when they join. It changes no existing node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct NodesConfig {
     /// The agent's option of that name.
     #[serde(skip_serializing_if = "Option::is_none")]

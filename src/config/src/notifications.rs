@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// Where findings are sent; see docs/reference/receivers.md.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct NotificationsConfig {
     /// The receivers, with their credentials.
     #[serde(skip_serializing_if = "Option::is_none")]

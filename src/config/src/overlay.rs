@@ -30,7 +30,6 @@ use crate::traefik::TraefikConfig;
 /// Settings that `barque dev --config FILE` lays over each master's own.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct MasterOverlay {
     /// See [`ServerConfig::connections`].
     pub connections: Option<ConnectionsConfig>,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// Where nodes serve published ports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct PortsConfig {
     /// Whether a port at a node's address also answers at its other addresses, and nodes serve loopback ports.
     #[serde(skip_serializing_if = "Option::is_none")]

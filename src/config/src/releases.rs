@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// What `barque apply` does and checks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct ReleasesConfig {
     /// Whether an apply restarts workloads whose configuration it changes, refuses taken ports, fails if its
     /// Services, Ingresses or claims do not work, and runs the hooks of 0.3.0 in Helm's phases.

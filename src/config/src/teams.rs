@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// How isolated namespaces share the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct TeamsConfig {
     /// Whether a wildcard that a namespace uses without listing it owns the free names below it.
     #[serde(skip_serializing_if = "Option::is_none")]

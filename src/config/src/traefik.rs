@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// How the ingress add-on treats Traefik's own resources and annotations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct TraefikConfig {
     /// Whether it serves those resources, and refuses requests on a route whose restrictions it cannot enforce.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,7 +6,6 @@ use crate::Manager;
 
 /// One volume of one Pod.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Mounted {
     /// The Pod's UID.
     pub pod_uid: String,

@@ -66,7 +66,6 @@ impl ValueEnum for Choice {
 
 /// Options of `barque drill`, whose `--faults` also takes the faults that [`Fault`] lacks.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ExtendedDrillArgs {
     /// The other options. Parsing leaves their `faults` empty; any that are added run first.
     pub base: DrillArgs,

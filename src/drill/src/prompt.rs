@@ -10,7 +10,6 @@ use super::victims::Master;
 
 /// The place of masters that only a person can hit.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Prompt;
 
 #[async_trait::async_trait]

@@ -21,7 +21,6 @@ use super::{DrillError, Fault};
 /// A master as the cluster describes it.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Master {
     /// Its name.
     pub name: String,

@@ -11,7 +11,6 @@ pub mod thresholds;
 
 /// Options that cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum OptionError {
     /// A malformed threshold.
     #[error("{0} is neither a quantity of 0 or more nor a percentage from 0% to 100%")]

@@ -14,7 +14,6 @@ use crate::Violation;
 /// What happens. A step that cannot, such as a move without a second machine, is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Accident {
     /// The application acknowledges a write.
     Write,
@@ -46,7 +45,6 @@ pub enum Accident {
 
 /// An accident, and a number that picks among machines or backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Step {
     /// What happens.
     pub accident: Accident,
@@ -81,7 +79,6 @@ impl fmt::Display for Step {
 
 /// A text is not a [`Step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ParseStepError;
 
 impl fmt::Display for ParseStepError {

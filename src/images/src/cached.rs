@@ -7,7 +7,6 @@ use crate::records::{Access, Origin};
 
 /// An image under one name on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Cached {
     /// Its id on that node. The two kinds of image store give one image different ids.
     pub id: String,

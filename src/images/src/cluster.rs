@@ -55,7 +55,6 @@ impl Fetched {
 
 /// What [`crate::Image`] does not tell.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Details {
     /// In Unix nanoseconds; 0 if the image does not say.
     pub created: i64,

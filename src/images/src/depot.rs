@@ -41,7 +41,6 @@ type Uploads = BTreeMap<BlobFile, Arc<Mutex<Hashed>>>;
 
 /// An image in [`Depot::list`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Held {
     /// Its name.
     pub name: Name,

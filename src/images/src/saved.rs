@@ -25,7 +25,6 @@ const NO_PLATFORM: &str = "unknown/unknown";
 
 /// Why an archive is unusable.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SavedError {
     /// It cannot be read, or is no tar archive.
     #[error("cannot read the saved image")]

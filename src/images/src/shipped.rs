@@ -26,7 +26,6 @@ const TAG_DIGITS: usize = 24;
 
 /// Why a name or a description is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Invalid {
     /// It is no [`Name`].
     #[error("{0:?} is not the name of a shipped image, which is {REGISTRY}/NAMESPACE/NAME:DIGEST")]
@@ -160,7 +159,6 @@ impl fmt::Display for Name {
 
 /// A configuration, or a layer that is plain or compressed with gzip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Blob {
     /// Of its content.
     pub digest: Digest,
@@ -177,7 +175,6 @@ impl Blob {
 
 /// What an image consists of, as its sender claims. A node checks the claim against the files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Contents {
     /// Its name.
     pub name: Name,

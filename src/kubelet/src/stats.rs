@@ -7,7 +7,6 @@ use jiff::Timestamp;
 
 /// A counter, gauge or setting of a cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Stat {
     /// CPU time.
     Cpu,

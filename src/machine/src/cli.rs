@@ -33,7 +33,6 @@ pub type Cli = barque_client::Cli<Command>;
 
 /// The command to run.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Command {
     /// Start a local development cluster.
     Dev(DevArgs),

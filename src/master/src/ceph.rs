@@ -7,7 +7,6 @@ use barque_process::files;
 
 /// The setting with its key. Not `Debug`, because of that.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Ceph {
     /// The options.
     pub config: CephConfig,

@@ -44,7 +44,6 @@ pub fn awaits_stopped(namespace: &str, deployment: &str) -> String {
 /// What an image declares that Kubernetes ignores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Image {
     /// As the Pod names it. Empty if it could not be read.
     pub name: String,
@@ -88,7 +87,6 @@ impl Image {
 /// A `HEALTHCHECK`. Zero stands for Docker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Healthcheck {
     /// The command, with the image's shell if it needs one.
     pub command: Vec<String>,

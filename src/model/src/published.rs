@@ -15,7 +15,6 @@ const UDP: &str = "/udp";
 /// A port at an address of a node. Its text, such as `127.0.0.1:80` or `[::1]:53/udp`, is a released format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Binding {
     /// The address may be a wildcard.
     pub address: SocketAddr,

@@ -131,7 +131,6 @@ pub fn disk_usage(path: &Path) -> io::Result<Usage> {
 
 /// What the metadata of a tree says.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fingerprint {
     /// Changes with any file's content, name, owner or mode, but not when the tree itself is renamed.
     pub digest: u64,

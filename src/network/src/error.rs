@@ -11,7 +11,6 @@ use crate::records::Protocol;
 
 /// See the module's documentation.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NetworkError {
     /// A system call or netlink request failed.
     #[error("cannot {action}: {cause}")]

@@ -33,7 +33,6 @@ impl ExternalTraffic {
 
 /// Why a value of [`ExternalTraffic`] is refused.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidValue {
     /// Not an [`InterfacePattern`].
     #[error(

@@ -19,7 +19,6 @@ use crate::options::{Options, RuntimeOptions, Tls};
 /// An agent's configuration (`barque agent --config FILE`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeConfig {
     /// The options of 0.3.0.
     #[serde(flatten)]

@@ -6,7 +6,6 @@ use barque_outbound::OutboundError;
 
 /// Why the receivers cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReceiversError {
     /// The receivers file is unreadable or invalid: the line, if any, and the reason.
     #[error("{0}")]
@@ -18,7 +17,6 @@ pub enum ReceiversError {
 
 /// Why an attempt failed. `Display` is the complete line.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SendError {
     /// The message may have arrived all the same.
     #[error("no response within {} s", .0.as_secs())]

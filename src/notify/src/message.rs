@@ -7,7 +7,6 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 
 /// The state of a group of findings, and what changed since the previous message.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Message {
     /// The cluster's name.
     pub cluster: String,

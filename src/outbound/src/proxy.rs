@@ -8,7 +8,6 @@ use reqwest::Url;
 
 /// The proxy settings. Not `Debug`, since the URLs may hold passwords.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Proxies {
     https: Option<Url>,
     http: Option<Url>,

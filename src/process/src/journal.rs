@@ -11,7 +11,6 @@ const MAX_LINE_BYTES: usize = 48 * 1024 - 8;
 
 /// The levels of syslog(3) that Barque uses.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "syslog's names")]
 pub enum Priority {
     Critical = 2,

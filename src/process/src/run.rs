@@ -24,7 +24,6 @@ const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a run failed. Arguments and output may hold secrets, so neither `Display` nor `Debug` shows them.
 #[derive(thiserror::Error)]
-#[non_exhaustive]
 pub enum RunError {
     /// The program does not exist.
     #[error("it could not be run ({0})")]
@@ -91,7 +90,6 @@ impl From<RunError> for io::Error {
 
 /// One run of a command.
 #[must_use]
-#[non_exhaustive]
 pub struct Run<'a> {
     command: &'a mut Command,
     timeout: Duration,
@@ -224,7 +222,6 @@ async fn read_stderr(pipe: Option<&mut ChildStderr>, kept: &mut Vec<u8>) {
 
 /// A program that the operator has named in a configuration file, with its first arguments. No shell is involved.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Program {
     command: Vec<String>,
     timeout: Duration,

@@ -38,7 +38,6 @@ impl Consistency {
 
 /// A snapshot that Barque has made.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Backup {
     /// In hexadecimal. restic takes any unique start of it.
     pub id: String,

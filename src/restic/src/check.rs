@@ -24,7 +24,6 @@ const SIGNS_OF_CORRUPTION: [&str; 8] = [
 
 /// How much a check reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Depth {
     /// Whether every object that a backup needs is listed, with its size.
     Structure,

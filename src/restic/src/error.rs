@@ -6,7 +6,6 @@ const MAX_MESSAGE_CHARS: usize = 400;
 
 /// See the module.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The program is missing.
     #[error("restic is not installed; install the package `restic`")]

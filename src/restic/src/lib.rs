@@ -21,7 +21,6 @@ pub use session::{DATA, Label, Restic, Summary};
 
 /// Where a repository is, and what opens it. It has no `Debug`, because most of that is secret.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Repository {
     /// As `restic --repo` takes it, apart from [`without_bucket`].
     pub url: String,

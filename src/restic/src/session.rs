@@ -53,7 +53,6 @@ pub struct Label<'a> {
 
 /// A new backup.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Summary {
     /// The start of its id.
     pub id: String,

@@ -22,7 +22,6 @@ const PROTECTIVE: [&str; 6] = ["admission", "audit", "auth", "backup", "failover
 
 /// Where a backup is restored.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Target<'a> {
     /// On these members, which keep their files.
     SameMachines(&'a [Member]),
@@ -32,7 +31,6 @@ pub enum Target<'a> {
 
 /// One thing that differs after a restore, or that does not although the backup does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Difference {
     /// `members`, `nodes`, `settings`, `keys`, `revocations` or `volumes`.
     pub topic: &'static str,
@@ -45,7 +43,6 @@ pub struct Difference {
 /// All of them.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Preview {
     /// What the backup was compared with, if anything here is newer.
     pub compared_with: Option<String>,

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 /// Who may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Right {
     /// Needs no authentication.
     Anyone,
@@ -35,7 +34,6 @@ pub enum Right {
 
 /// When a client may send a request again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Retry {
     /// After any temporary failure: repeating it does no harm.
     Always,
@@ -160,7 +158,6 @@ macro_rules! routes {
 }
 
 /// A request as it is sent.
-#[non_exhaustive]
 pub struct Encoded {
     /// The path and the query.
     pub target: String,

@@ -25,7 +25,6 @@ crate::routes! {
     GetRevision { namespace: String, name: String, revision: u64 } =
         GET "/releases/{namespace}/{name}" if "revision" => 200 Revision, PerObject, Always;
     /// What `barque ps` prints. Masters up to 0.5.0 lack it.
-    #[non_exhaustive]
     GetReleaseStatus { namespace: String, name: String } =
         GET "/releases/{namespace}/{name}/status" => 200 status::Status, PerObject, Always;
     /// Undoes the revisions after `to`, provided that `revision` still is the newest.
@@ -35,18 +34,15 @@ crate::routes! {
     Remove { namespace: String, name: String, revision: u64, dry_run: Option<String> } =
         POST "/releases/{namespace}/{name}/remove" => 200 Applied, PerObject, WithKey;
     /// The manifests and runs of a revision's hooks.
-    #[non_exhaustive]
     GetHooks { namespace: String, name: String, revision: u64 } =
         GET "/releases/{namespace}/{name}/hooks" => 200 Value, PerObject, Always;
     /// Records the outcomes in the body's `runs`, and the `output` of a failed one.
-    #[non_exhaustive]
     ReportHooks { namespace: String, name: String, revision: u64 } body: Value =
         POST "/releases/{namespace}/{name}/hooks" => 200 Value, PerObject, Always;
 }
 
 /// Oldest first.
 #[derive(Debug, Deserialize)]
-#[non_exhaustive]
 pub struct Revisions {
     pub items: Vec<Revision>,
 }
@@ -134,7 +130,6 @@ pub struct Item {
 /// The response to an apply or a rollback.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Applied {
     pub dry_run: bool,
     pub items: Vec<Item>,

@@ -13,7 +13,6 @@ pub const AGENT_LABELS: &str = "barque.dev/agent-labels";
 
 /// Where a Node stands in the current epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Standing {
     /// No leader of this epoch has looked at it yet. An `out-of-service` taint may be older than the machine's last boot.
     Unseen,

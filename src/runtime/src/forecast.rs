@@ -17,7 +17,6 @@ pub trait Forecaster: Send + Sync {
 
 /// The outcome for one LoadBalancer Service.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Forecast {
     /// Whether its status already shows its address and all of its ports.
     pub is_served: bool,
@@ -31,7 +30,6 @@ pub struct Forecast {
 
 /// A port at the nodes' addresses that has another user.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct TakenPort {
     /// The Service's `port`.
     pub number: u16,

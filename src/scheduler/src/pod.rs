@@ -239,7 +239,6 @@ pub struct Shape {
 
 /// The sealed part of a [`Shape`]. A new requirement of Pods is a field here.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub struct Extended {
     /// Extended resources that devices may provide.
     pub(crate) resources: ExtendedResources,

@@ -10,7 +10,6 @@ use crate::state::ClusterState;
 
 /// Neither field is set if only the Pod's own constraints are in the way.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Shortage {
     /// A claim has no volume.
     pub lacks_volume: bool,

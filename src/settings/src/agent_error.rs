@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 /// A condition under which an agent cannot work at all.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AgentError {
     /// An option contradicts another or has a value that cannot be used.
     #[error("option {option}: {problem}")]

@@ -87,7 +87,6 @@ impl BackupConfig {
 /// Backups of the claims' contents.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct VolumeBackupsConfig {
     /// Whether they are taken. Restores work regardless.
     pub enabled: bool,

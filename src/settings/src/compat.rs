@@ -13,7 +13,6 @@ use crate::agent_error::{AgentError, check_provider_id};
 /// An agent's options that `barque_node::Options` lacks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AgentExtensions {
     /// Whether new Pods do without a sandbox container where the engine allows it (RFD 0028).
     #[serde(rename = "mountNamespaces")]

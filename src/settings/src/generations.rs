@@ -9,7 +9,6 @@ use crate::defaults::Defaults;
 
 /// A behaviour that is off in clusters of earlier generations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the table describes each")]
 pub enum Feature {
     ResetConnections,
@@ -44,7 +43,6 @@ pub enum Feature {
 
 /// One default.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Row {
     /// What it turns on.
     pub feature: Feature,
@@ -56,7 +54,6 @@ pub struct Row {
 
 /// What a generation adds to the previous one.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Generation {
     /// Counts from 1.
     pub number: u8,

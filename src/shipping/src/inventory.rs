@@ -48,7 +48,6 @@ type Responses = BTreeMap<String, BTreeMap<String, Option<Cached>>>;
 
 /// Whether a Pod's replacement would get its images.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Prospect {
     /// The only nodes that could start it, which may be none, and why.
     pub only_on: Option<(BTreeSet<String>, String)>,

@@ -13,7 +13,6 @@ pub(crate) const MAX_PART_BYTES: usize = 4 << 20;
 
 /// What a service has collected.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Its version.
     pub version: String,
@@ -25,7 +24,6 @@ pub struct Report {
 
 /// A text file. An incomplete one has both a text and a problem.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Part {
     /// The file's name.
     pub name: String,

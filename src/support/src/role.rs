@@ -2,7 +2,6 @@
 
 /// What a service is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// A voter or a learner.
     Master,

@@ -13,7 +13,6 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// The summaries of consecutive objects.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Page {
     /// By namespace and name.
     pub items: Vec<Value>,

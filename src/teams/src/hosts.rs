@@ -32,7 +32,6 @@ pub(crate) const PRIORITY: &str = "traefik.ingress.kubernetes.io/router.priority
 
 /// Why a name is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// Another namespace lists or uses it. That one is not named, because the user may not see it.
     #[error("the host {0} belongs to another namespace; an administrator can list it in this one's {ANNOTATION}")]

@@ -8,7 +8,6 @@ use crate::stored::{LABEL, NAMESPACES};
 
 /// One bound.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Limit {
     /// The annotation that changes it.
     pub annotation: &'static str,

@@ -20,7 +20,6 @@ type Port = (String, u16);
 
 /// Why an address or a port is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The cluster needs it.
     #[error("port {}/{} of the cluster's machines is reserved for {user}", port.1, port.0)]

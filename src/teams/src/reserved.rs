@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 
 /// See the module. The store does not have them.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Reserved {
     /// Who uses each port of the machines, by protocol in capitals and number.
     pub ports: BTreeMap<(String, u16), String>,

@@ -28,7 +28,6 @@ pub fn team<'a>(snapshot: &'a Snapshot, namespace: &str) -> Option<&'a Object> {
 
 /// See the module.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Review {
     /// How many namespaces are teams'.
     pub teams: usize,

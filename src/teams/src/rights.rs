@@ -15,7 +15,6 @@ pub const VERB: &str = "use";
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Right {
     /// Pods for which a node may reset itself.
     Fencing,

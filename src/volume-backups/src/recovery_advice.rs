@@ -81,7 +81,6 @@ impl Outcome {
 
 /// What would become of the node-local claims of each node that is not ready, or is deleted.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct RecoveryAdvice {
     /// Each claim as `NAMESPACE/NAME`, sorted by outcome.
     by_node: BTreeMap<String, Vec<(Outcome, String)>>,

@@ -20,7 +20,6 @@ const TOLERANCE: Duration = Duration::from_secs(1);
 
 /// What a node asks of its watchdog, besides its options.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Policy {
     /// The timeout that the agent asks for, in seconds. A device may round it.
     pub(crate) timeout_seconds: u32,

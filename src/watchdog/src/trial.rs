@@ -25,7 +25,6 @@ const GUARD: &str = r#"trap '' HUP INT TERM; read -r line; rm -f -- "$0"; sync"#
 
 /// How a test ended that the machine has survived. The device is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Survived {
     /// The device had not fired after this time.
     NoReset(Duration),

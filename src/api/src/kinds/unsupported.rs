@@ -41,7 +41,6 @@ const CONTAINER_LISTS: [&str; 3] = ["containers", "initContainers", "ephemeralCo
 
 /// One use of an unsupported field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnsupportedField {
     /// As the manual lists it: `spec.volumes[*].fc`.
     pub pattern: &'static str,

@@ -11,7 +11,6 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Why a Pod cannot move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tie {
     /// Only its node reaches the volume of this claim.
     Claim(String),

@@ -29,7 +29,6 @@ const TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// Who may use a claim at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// Any Pods.
     Shared,
@@ -55,7 +54,6 @@ impl Access {
 
 /// Something in a Pod's namespace that the Pod must not share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Exclusive {
     /// The name of a StatefulSet's Pod. The store lets one Pod have it.
     Identity(String),
@@ -137,7 +135,6 @@ pub fn exclusives(pod: &Pod, modes_of: impl Fn(&str) -> Option<Vec<String>>) -> 
 
 /// A Pod that is bound to a node, and that neither its agent, a lease nor an administrator has declared ended.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Holder<'a> {
     /// Its node.
     pub node: &'a str,

@@ -56,7 +56,6 @@ pub fn describe(data: &Path) -> String {
 
 /// A Pod or Pod template, with what its Deployment says about sharing.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Writer {
     /// Its namespace.
     pub namespace: String,

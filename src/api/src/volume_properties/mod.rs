@@ -22,7 +22,6 @@ const DEFAULT_FILE_SYSTEM: &str = "ext4";
 
 /// Which nodes reach a volume, within its node affinity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reach<'a> {
     /// The node that has this `local` or node-local path.
     Local(&'a str),
@@ -38,7 +37,6 @@ pub enum Reach<'a> {
 
 /// How the storage refuses a former writer that its watchdog did not stop, such as a frozen virtual machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ShutOut {
     /// It does not.
     Never,
@@ -52,7 +50,6 @@ pub enum ShutOut {
 
 /// What the spec says about a volume whose data outlives its Pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Properties<'a> {
     /// `None` for a raw device, and where only the node or the driver knows.
     pub file_system: Option<&'a str>,

@@ -9,7 +9,6 @@ use crate::rbd::SECRET_MONITORS;
 /// One volume of one Pod. It is reported only if it was mounted with a Secret, or is stalled.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MountReport {
     /// The Pod's UID.
     pub pod: String,

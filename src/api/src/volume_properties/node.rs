@@ -13,7 +13,6 @@ pub const AUTOMOUNT: &str = "autofs";
 
 /// The distribution's programs that mount a type of volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Client {
     /// For `rbd` volumes.
     Rbd,
@@ -64,7 +63,6 @@ impl Client {
 /// What a node found a host path on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Backing {
     /// A file system that is not known to be shared.
     OwnDisk,
@@ -75,7 +73,6 @@ pub enum Backing {
 /// A node's report. A node without one is not known to have or to lack anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeStorage {
     /// The [names](Client::name) of its clients.
     pub clients: BTreeSet<String>,

@@ -30,7 +30,6 @@ const END: &str = "end-";
 
 /// Why a stream cannot be written or read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ImageStoreError {
     /// A request failed.
     #[error(transparent)]

@@ -13,7 +13,6 @@ use super::record::{Daemon, PlacementGroups, Space, State};
 
 /// What would become of data in Ceph, and why. The lesser is the worse.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Verdict {
     /// Writes would wait.
     Stops(String),

@@ -9,7 +9,6 @@ use serde_json::Value;
 
 /// The outcome of one request, without any retry.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Attempt {
     /// The status code, and the body; null if that is not JSON.
     Answered(u16, Value),

@@ -76,7 +76,6 @@ pub struct History {
 
 /// The worst that any client has met.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Impact {
     /// Between two acknowledged writes of one client.
     pub write_gap: Duration,

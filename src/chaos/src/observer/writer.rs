@@ -16,7 +16,6 @@ const MAX_FAILURES: usize = 1_000;
 
 /// What a [`Writer`] has seen.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Writes {
     /// The objects that the cluster must have, with their revisions.
     pub acknowledged: BTreeMap<String, u64>,

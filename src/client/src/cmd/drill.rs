@@ -9,7 +9,6 @@ use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
 
 /// Options of `barque drill`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct DrillCommand {
     /// The options for faults.
     #[command(flatten)]
@@ -24,7 +23,6 @@ pub struct DrillCommand {
 
 /// Options of `barque drill --restore`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct RestoreDrillArgs {
     /// Inject no faults, but restore a backup into a temporary directory and read it back. SOURCE is a file
     /// or s3://BUCKET/PREFIX; without it, a new backup is taken.

@@ -12,7 +12,6 @@ use crate::cmd::remedy::relayed;
 
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Output {
     Text,
     Json,

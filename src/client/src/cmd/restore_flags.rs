@@ -7,7 +7,6 @@ use clap::Args;
 
 /// What it takes to open a backup. The command must have a flag `restore`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct CredentialArgs {
     /// File with the recovery key. Default: $BARQUE_RECOVERY_KEY, or a prompt.
     #[arg(long, value_name = "FILE", requires = "restore")]
@@ -28,7 +27,6 @@ pub struct CredentialArgs {
 
 /// What the restored cluster is to be. The command must have a flag `restore`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct PlanArgs {
     /// How many nodes the restored cluster will have; volumes wait for them. Default: as many as it had.
     #[arg(long, value_name = "N", requires = "restore")]

@@ -22,7 +22,6 @@ use crate::traefik::TraefikConfig;
 /// is what a running cluster did before the option existed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Extensions {
     /// Whether replicas spread again over zones that have recovered.
     #[serde(rename = "failover.rebalance")]

@@ -16,7 +16,6 @@ use crate::pods;
 
 /// A safeguard that keeps Pods from being replaced. The lesser is the stronger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Brake {
     /// No node is ready.
     AllAway,

@@ -29,7 +29,6 @@ const FUTURE: &str = "2200-01-01T00:00:00Z";
 
 /// Why no Pod would be created in place of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unreplaced {
     /// It has no owner, or belongs to its node.
     NoController,
@@ -62,7 +61,6 @@ impl fmt::Display for Unreplaced {
 }
 
 /// A cluster after the loss of some nodes.
-#[non_exhaustive]
 pub struct NodeLoss {
     snapshot: Snapshot,
     /// What has been staged since the last [`Self::reconcile`].

@@ -22,7 +22,6 @@ pub use crate::patch::{create, delete_with, note};
 const FROM_SETTING: &str = "barque.dev/from-setting";
 
 /// A claim that needs its volume now.
-#[non_exhaustive]
 pub struct Request {
     /// Of the claim.
     pub spec: PersistentVolumeClaimSpec,

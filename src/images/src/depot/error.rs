@@ -6,7 +6,6 @@ use crate::shipped::{Digest, Invalid, Name};
 
 /// Why a node cannot store or serve a shipped image.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DepotError {
     /// The request or the image is wrong.
     #[error(transparent)]

@@ -22,7 +22,6 @@ use crate::installed::Installed;
 
 /// Why a watchdog was not tested, or did not pass.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum WatchdogTestError {
     #[error("no node is installed on this machine; pass --agent-dir if it is elsewhere")]
@@ -58,7 +57,6 @@ pub enum WatchdogTestError {
 
 /// A test that may begin. It displays what will happen.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct WatchdogTest<'a> {
     installed: &'a Installed,
     node: &'a Options,

@@ -66,7 +66,6 @@ impl std::fmt::Display for Rehearsal {
 }
 
 /// All that a successful drill has found.
-#[non_exhaustive]
 pub struct DrillOutcome {
     /// What was restored and read.
     pub report: Rehearsal,

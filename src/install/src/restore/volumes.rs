@@ -28,7 +28,6 @@ const OF_A_COPY: [(&str, Value); 6] = [
 
 /// What the restored cluster is to be.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct PlanOptions {
     /// How many nodes it will have; by default as many as it had.
     pub nodes: Option<usize>,
@@ -41,7 +40,6 @@ pub struct PlanOptions {
 /// A claim's current backup, which was read to its end.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ReadVolume {
     /// `NAMESPACE/NAME`
     pub claim: String,

@@ -13,7 +13,6 @@ use crate::topology::Topology;
 
 /// Another program's nftables table that denies by default.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct DenyingTable {
     /// Its family and name, as in `inet filter`.
     pub name: String,

@@ -20,7 +20,6 @@ use crate::topology::{Host, Topology, gateway};
 
 /// A fault of the machine that breaks some of the node's traffic.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Problem {
     /// The interface with the node's address does not work.
     #[error("{0}, which has the node's address, is down or has no carrier")]

@@ -25,7 +25,6 @@ use crate::{Config, Inputs, NetworkError};
 
 /// What the agent must do and report, beyond the node's rules.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Published {
     /// In a dual-stack cluster, the node's address of the other family.
     pub second_address: Option<IpAddr>,

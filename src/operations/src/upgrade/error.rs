@@ -8,7 +8,6 @@ use barque_upgrade::Digest;
 
 /// Why an upgrade does not begin, or stops.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum UpgradeError {
     #[error(transparent)]

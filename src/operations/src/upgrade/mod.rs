@@ -61,7 +61,6 @@ impl Options {
 
 /// What a service runs in the end.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Outcome {
     /// `master` or `node`.
     pub role: &'static str,

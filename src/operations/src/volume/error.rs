@@ -4,7 +4,6 @@ use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum VolumeError {
     #[error(transparent)]

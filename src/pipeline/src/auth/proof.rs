@@ -51,7 +51,6 @@ struct Bound {
 
 /// Why a credential is no longer good.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Lapsed {
     /// By an administrator.
     #[error(transparent)]

@@ -12,7 +12,6 @@ const RETRY_AFTER_SECONDS: u32 = 5;
 
 /// What would be lost with a node.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Departure {
     /// For whoever cordons or deletes it.
     pub warning: Option<String>,

@@ -23,7 +23,6 @@ const PROBE_WAIT: Duration = Duration::from_millis(500);
 
 /// A webhook whose last call failed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FailingWebhook {
     /// Its name, that of its CRD, or its scheme, host and port.
     pub name: String,

@@ -11,7 +11,6 @@ use super::{AdmissionRequest, Operation, Pipeline};
 
 /// What the controllers that run in this cluster know of a write.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct WriteChecks {
     /// The ignored parts of a Service.
     pub service: Option<fn(&Object) -> Vec<String>>,

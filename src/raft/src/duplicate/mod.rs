@@ -33,7 +33,6 @@ const FILE: &str = "duplicate.json";
 
 /// Two machines that have the identity of one member.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Duplicate {
     /// The member.
     pub member: MasterId,

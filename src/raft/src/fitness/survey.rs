@@ -16,7 +16,6 @@ const MAX_VOTERS: usize = 11;
 
 /// The fitness of all members and of their links, as one master sees them.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Survey {
     /// All members.
     pub members: Vec<MemberStatus>,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// Why a master counts neither for the quorum nor for clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages explain the variants")]
 pub enum Unfit {
     #[error("it does not respond")]

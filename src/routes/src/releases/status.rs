@@ -31,7 +31,6 @@ const SAMPLED_NODES: usize = 20;
 
 /// The present state of a release.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Status {
     /// The newest that the user may read.
     pub revision: u64,
@@ -43,7 +42,6 @@ pub struct Status {
 
 /// Names a PersistentVolumeClaim.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Claim {
     pub namespace: String,
     pub name: String,

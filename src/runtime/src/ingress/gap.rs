@@ -2,7 +2,6 @@
 
 /// Why the add-on does not enforce what a route asks for.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the message describes each")]
 pub enum Gap {
     #[error("Traefik ignores the annotation {0}; replace it with a Middleware or a TLSOption")]

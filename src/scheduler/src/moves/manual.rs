@@ -17,7 +17,6 @@ use crate::rebalance::{Limits, Move, rebalance_among};
 
 /// How Pods are moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Strategy {
     /// The new Pod comes first.
     Surge,
@@ -29,7 +28,6 @@ pub enum Strategy {
 
 /// The Pods that would score higher on another node.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Proposal {
     /// Each with the surge Pod whose creation begins it, or with `None` for an eviction.
     pub moves: Vec<(Move, Result<Option<Object>, Obstacle>)>,

@@ -28,7 +28,6 @@ const MAX_IDLE_REST: Duration = Duration::from_mins(5);
 
 /// The leader's controller `pod-moves`. It always completes the moves that `barque schedule rebalance` begins.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Mover {
     profiles: Arc<Profiles>,
     /// Whether it spreads replicas again.

@@ -20,7 +20,6 @@ pub const BUDGETS: &str = "poddisruptionbudgets.policy";
 
 /// Why a Pod stays where it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// It is unique, tied to its node, in a gang, or has devices.
     #[error("the Pod cannot be replaced on another node while it exists")]

@@ -17,7 +17,6 @@ pub const NEXT_MEMBER: &str = "next-member";
 
 /// A record of [`COUNTERS`].
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Counter {
     /// Its value.
     pub next: u64,
@@ -44,7 +43,6 @@ pub enum Stage {
 
 /// A present, future or former member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Member {
     /// Its name.
     #[serde(rename = "member")]

@@ -2,7 +2,6 @@
 
 /// What a restore from a backup does with a table's records. Recovery from quorum loss keeps them all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OnRestore {
     /// They are restored like objects.
     Keep,
@@ -15,7 +14,6 @@ pub enum OnRestore {
 
 /// Who causes a table to grow. All records count against the storage quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ChargedTo {
     /// Masters, nodes and administrators.
     Cluster,

@@ -18,7 +18,6 @@ use crate::txn::{Op, Precondition};
 /// A record exists, but is not of its table's type. The decoder's message is left out: it may quote a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the internal record {key} cannot be decoded; a later version may have written it")]
-#[non_exhaustive]
 pub struct DecodeError {
     /// The record.
     pub key: Key,

@@ -23,7 +23,6 @@ pub(crate) fn is_current(volume: &Object, source: Option<&Copy>, target: &Copy) 
 }
 
 /// The two directories of a move.
-#[non_exhaustive]
 pub struct MoveCopies<'a> {
     nodes: &'a NodeStreams,
     volume: &'a Object,

@@ -20,7 +20,6 @@ use crate::claims;
 
 /// What a plan is made from, besides the objects.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct PlanRequest {
     /// As the restored cluster will have it.
     pub config: BackupConfig,

@@ -144,7 +144,6 @@ fn bytes(text: &str) -> Result<u64, String> {
 
 /// Why a command fails.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CommandError {
     /// The cluster cannot be asked, or refuses.
     #[error(transparent)]

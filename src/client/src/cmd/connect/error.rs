@@ -9,7 +9,6 @@ use barque_process::files::FileError;
 
 /// Where ssh, sudo or the master's `barque` fails, it has printed its own reason already.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConnectError {
     #[error(transparent)]
     File(#[from] FileError),

@@ -25,7 +25,6 @@ const SLACK_SECONDS: i64 = 10;
 
 /// Who serves a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Owner {
     /// A process, by its name.
     Process(String),
@@ -71,7 +70,6 @@ fn plain(name: &str) -> String {
 
 /// Consecutive ports that something other than Barque serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Listener {
     /// Their protocol.
     pub protocol: Protocol,
@@ -106,7 +104,6 @@ impl Listener {
 
 /// A container, as Docker lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Container {
     /// Its full id.
     pub id: String,

@@ -23,7 +23,6 @@ const CONTAINER: &str = "container";
 
 /// What a node says about the listeners that a Service could shadow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Report {
     /// They are these.
     Known(Vec<Listener>),

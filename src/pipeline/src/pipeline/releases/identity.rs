@@ -13,7 +13,6 @@ use crate::admission::NAMESPACES;
 
 /// What a request says about its release.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Asked<'a> {
     /// The release's name.
     pub name: &'a str,

@@ -14,7 +14,6 @@ const ANY_NODE: &str = "ANY-NODE";
 /// The addresses of a Service or an Ingress.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Addresses {
     /// `service/web`.
     pub title: String,
@@ -33,7 +32,6 @@ pub struct Addresses {
 
 /// An address outside the cluster.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Address {
     pub text: String,
     /// For a browser. It is `None` for UDP, and where the text names no single host that others can reach.

@@ -14,7 +14,6 @@ use crate::releases::Workload;
 
 /// A row of `barque ps`.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WorkloadStatus {
     /// `deployment/web`, or `deployments.apps/web` if it has been deleted.
     pub title: String,
@@ -27,7 +26,6 @@ pub struct WorkloadStatus {
 
 /// [`WorkloadStatus::state`] for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Condition {
     Healthy,
     Waiting,
@@ -47,7 +45,6 @@ pub enum Condition {
 /// A workload that exists.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct LiveWorkload {
     pub kind: String,
     pub namespace: String,
@@ -66,7 +63,6 @@ pub struct LiveWorkload {
 
 /// The image of a container.
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Image {
     pub reference: String,
     /// For tables: without the digest beside a tag, if `barque apply` pins the workload's images.

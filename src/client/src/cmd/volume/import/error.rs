@@ -11,7 +11,6 @@ use crate::cmd::remedy::Remedy;
 
 /// Paths are relative to the source's top directory, unless they are of this computer.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ImportError {
     #[error(transparent)]
     Remote(#[from] RemoteError),

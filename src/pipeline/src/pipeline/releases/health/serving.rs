@@ -14,7 +14,6 @@ use crate::pipeline::releases::record::Member;
 
 /// What a revision does not serve.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Unserved {
     /// What keeps it from being healthy, each with its object's name.
     pub problems: Vec<(String, Health)>,

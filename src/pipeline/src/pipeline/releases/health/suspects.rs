@@ -10,7 +10,6 @@ use super::pods::{Pod, exit_code};
 use super::{JOBS, PODS, Rollout};
 
 /// A container of a workload's current template that has ended, or is not ready.
-#[non_exhaustive]
 pub struct Suspect {
     /// Its Pod.
     pub pod: Arc<Record>,
