@@ -82,7 +82,7 @@ PACKAGE_FLAGS = --locked --workspace $(if $(filter dev,$(PROFILE)),--no-default-
 WORKSPACE = $(PACKAGE_FLAGS) --profile $(CARGO_PROFILE)
 
 # Compiles the profile's RocksDB if it is missing. Cargo starts after it, so that their memory does not add up.
-rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || $(TOOLCHAIN:%=CXX=%-g++) sh src/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
+rocksdb = [ -e $(ROCKSDB_LIB_DIR)/librocksdb.a ] || $(TOOLCHAIN:%=CXX=%-g++) sh src/datastore/raft/rocksdb.sh $(ROCKSDB_LIB_DIR)/librocksdb.a $(ROCKSDB_LEVEL)
 
 # From an empty cache, on two cores of a 2 GHz Xeon.
 BUILD_TIME = $(if $(filter dev,$(PROFILE)),15 minutes,$(if $(DEBUG_BUILD),20 minutes,$(if $(filter dist,$(PROFILE)),70,45) minutes))

@@ -36,7 +36,7 @@ RUSTC_WRAPPER=$(TEST_WRAPPER) BARQUE_BIN=$(BARQUE) BARQUE_PREVIOUS_BIN= BARQUE_T
 endef
 
 # What `make test` compiles: no simulator, jepsen or benchmark. Excluding those packages would change the features of the rest.
-INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/tests/*.rs) $(patsubst %/main.rs,%,$(wildcard src/*/tests/*/main.rs))))
+INTEGRATION_TESTS = $(basename $(notdir $(wildcard src/*/*/tests/*.rs) $(patsubst %/main.rs,%,$(wildcard src/*/*/tests/*/main.rs))))
 QUICK_TARGETS = --lib --bin barque $(addprefix --test ,$(sort it $(INTEGRATION_TESTS)))
 
 # What CI leaves to `make check`. Add no test that guards data, compatibility or a promise.

@@ -11,10 +11,9 @@ use clap::Args;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use serde_json::json;
+use table::{Row, Verdict};
 
 use crate::report::Report;
-
-use table::{Row, Verdict};
 
 /// Sizes of a quick run are smaller by this factor.
 const QUICK: usize = 10;
@@ -87,7 +86,7 @@ const ORACLE: &str = "a_pod_is_placed_exactly_when_a_node_admits_it";
 /// Clauses that no step measures, and what answers them instead.
 fn elsewhere() -> [Row; 2] {
     let split = Row::new("a request by layer", "told", "by hand: `perf` and `benches/split.py`", Verdict::NotMeasured);
-    let test = format!("`{ORACLE}` in `src/scheduler/src/oracle_tests.rs`");
+    let test = format!("`{ORACLE}` in `src/workloads/scheduler/src/oracle_tests.rs`");
     let oracle = Row::new("quality of placements", "as a brute-force oracle's", &test, Verdict::Tested);
     [Row { target: 1, ..split }, Row { target: 6, ..oracle }]
 }
@@ -134,6 +133,6 @@ mod tests {
 
     #[test]
     fn the_test_that_is_named_exists() {
-        assert!(include_str!("../../src/scheduler/src/oracle_tests.rs").contains(&format!("fn {ORACLE}(")));
+        assert!(include_str!("../../src/workloads/scheduler/src/oracle_tests.rs").contains(&format!("fn {ORACLE}(")));
     }
 }

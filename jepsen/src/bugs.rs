@@ -5,21 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use barque_chaos::history::appends::TWO_WRITERS;
 use barque_faults::Bug;
-use barque_history::appends::TWO_WRITERS;
 use clap::Args;
 use tokio::time::Instant;
 
-use crate::cluster;
 use crate::failure::Harness;
 use crate::nemesis::Tempo;
 use crate::plan::Plan;
-use crate::scenario::Forgetting;
-use crate::scenario::Scenario;
+use crate::scenario::{Forgetting, Scenario};
 use crate::table::Table;
 use crate::verdict::Summary;
 use crate::workload::Workload;
-use crate::{fencing, run, unique};
+use crate::{cluster, fencing, run, unique};
 
 /// Options of `barque-jepsen bugs`.
 #[derive(Debug, Args)]

@@ -6,14 +6,13 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 
 const NAMESPACE: &str = "barque.io/namespace";
 const NODE: &str = "barque.io/node";

@@ -1,6 +1,6 @@
 //! The two ways in which a run goes wrong: the harness fails, or the cluster breaks a promise.
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 
 /// How a run ends that cannot go on: the harness failed, not the cluster.
 pub type Harness<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;

@@ -5,19 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::Client;
 use futures::future::join_all;
 use http::Method;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::readiness::serves;
 use crate::restore;
-use crate::workload::every_master_serves;
-use crate::workload::{Answer, Run, until};
+use crate::workload::{Answer, Run, every_master_serves, until};
 
 /// How long the masters are watched for serving without a quorum.
 const WAIT: Duration = Duration::from_secs(10);

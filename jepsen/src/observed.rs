@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_chaos::observer::{Attempt, Endpoint, History, Observer};
-use barque_history::Violation;
 use barque_tests::Client;
 use barque_tests::hosts::Hosts;
 use bytes::Bytes;

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::Violation;
-use barque_history::watches::Watcher;
+use barque_chaos::history::Violation;
+use barque_chaos::history::watches::Watcher;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::plan::Plan;
 use crate::verdict;
 use crate::workload::once::SERVICES;

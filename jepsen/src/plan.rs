@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_faults::Bug;
-use barque_history::Violation;
 use clap::ValueEnum;
 
 use crate::nemesis::Tempo;
-use crate::scenario::Forgetting;
-use crate::scenario::Scenario;
+use crate::scenario::{Forgetting, Scenario};
 use crate::workload::Workload;
 use crate::{cluster, disk};
 

@@ -1,12 +1,12 @@
 //! A second verdict on register histories, from the `porcupine-rs` checker.
 //!
-//! The model deliberately shares no code with `barque_history::register`: a mistake
+//! The model deliberately shares no code with `barque_chaos::history::register`: a mistake
 //! in one must not hide a violation from both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use barque_history::{Action, Operation, Outcome, Violation};
+use barque_chaos::history::{Action, Operation, Outcome, Violation};
 use porcupine_rs::{CheckResult, Model};
 
 use crate::failure::violation;

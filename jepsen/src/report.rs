@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use barque_history::cycles::Transaction;
-use barque_history::{Action, Operation, Outcome, edn};
+use barque_chaos::history::cycles::Transaction;
+use barque_chaos::history::{Action, Operation, Outcome, edn};
 use barque_tests::time_stamp;
 use serde::Serialize;
 

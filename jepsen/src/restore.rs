@@ -6,18 +6,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use http::Method;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::readiness::serves;
 use crate::verdict;
-use crate::workload::every_master_serves;
 use crate::workload::placement::PODS;
-use crate::workload::{Answer, CONFIGMAPS, Run, configmap, revision, until};
+use crate::workload::{Answer, CONFIGMAPS, Run, configmap, every_master_serves, revision, until};
 
 const WRITERS: usize = 4;
 /// Writes that are acknowledged before the backup, and again after it.

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_faults::Place;
-use barque_history::Violation;
 use barque_tests::{Client, process, unique};
 use http::Method;
 use serde_json::json;
@@ -15,21 +15,18 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::{self, Cluster, Shape};
 use crate::containers::{self, Witness};
 use crate::coverage::{Coverage, Mixed};
-use crate::failure::Harness;
-use crate::failure::violation;
-use crate::lost_majority;
+use crate::failure::{Harness, violation};
 use crate::nemesis::{Nemesis, Pace};
 use crate::part::{Load, Part, Record};
 use crate::plan::Plan;
 use crate::readiness::serves;
-use crate::restore;
-use crate::scenario::Event;
-use crate::scenario::Scenario;
+use crate::scenario::{Event, Scenario};
 use crate::verdict::{self, Summary, Verdict};
-use crate::workload::every_master_serves;
 use crate::workload::{
-    Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, endpoints, identity, quota, revision, rollout, until,
+    Answer, CONFIGMAPS, NAMESPACE, Run, Workload, configmap, endpoints, every_master_serves, identity, quota, revision,
+    rollout, until,
 };
+use crate::{lost_majority, restore};
 
 /// What a run may take beyond the time of its faults: to found the cluster, to
 /// restore it, to heal, to wait for everybody and to judge.

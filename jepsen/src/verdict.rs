@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use barque_history::revisions::Change;
-use barque_history::watches::{Kind, Watcher};
-use barque_history::{Operation, Violation, cycles, register as linearizability, revisions, watches};
+use barque_chaos::history::revisions::Change;
+use barque_chaos::history::watches::{Kind, Watcher};
+use barque_chaos::history::{Operation, Violation, cycles, register as linearizability, revisions, watches};
 use http::Method;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::coverage::Mixed;
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::porcupine;
 use crate::workload::{Answer, CONFIGMAPS, Run, append, configmap, once, register, revision, watcher};
 

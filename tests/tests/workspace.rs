@@ -15,24 +15,24 @@ const ONLY: &[(&str, &[&str])] = &[
     ("rocksdb", &["raft"]),
     ("bollard", &["agent"]),
     ("axum", &["apiserver"]),
-    ("clap", &["admin", "client", "devtools", "drill", "machine"]),
+    ("clap", &["admin", "client", "drill", "host-commands"]),
 ];
 
 /// Crates whose modules still import each other in a cycle. Take one off when it is untangled, and add none.
 const TANGLED: &[&str] = &[
     "benches",
-    "src/api",
-    "src/apiserver",
-    "src/cel",
-    "src/compose",
-    "src/controllers",
-    "src/csi",
-    "src/network",
-    "src/raft",
-    "src/scheduler",
-    "src/sessions",
-    "src/store",
-    "src/watchdog",
+    "src/commands/compose",
+    "src/datastore/raft",
+    "src/datastore/store",
+    "src/kubernetes/api",
+    "src/kubernetes/apiserver",
+    "src/kubernetes/cel",
+    "src/node/network",
+    "src/node/node-plugins",
+    "src/node/watchdog",
+    "src/workloads/controllers",
+    "src/workloads/scheduler",
+    "src/workloads/sessions",
     "tests",
     "tests/simulation",
 ];
@@ -237,7 +237,7 @@ fn only_the_registry_names_internal_tables() {
             !path.to_string_lossy().ends_with("tests.rs") && table.is_match(product)
         })
         .collect();
-    assert_eq!(naming, [Path::new("src/store/src/tables/registry.rs")]);
+    assert_eq!(naming, [Path::new("src/datastore/store/src/tables/registry.rs")]);
 }
 
 /// The targets that a `make` goal lists, sorted.
@@ -289,8 +289,7 @@ fn members_share_versions_and_lints() {
         let within = directory.strip_prefix(workspace_root()).unwrap();
         let name = package["name"].as_str().unwrap();
         if within.starts_with("src") {
-            let expected = format!("src/{}", short(name));
-            assert_eq!(within, Path::new(&expected), "directory and package name correspond");
+            assert_eq!(within.iter().nth(2), Some(short(name).as_ref()), "{name} lies in src/ROLE/NAME");
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));

@@ -1,6 +1,6 @@
 //! `fencing --ceph`: Ceph on the three hosts, and what is checked on the writer's image.
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::wait::{DEADLINE, poll};
 use barque_tests::{process, workspace_root};
 use serde_json::json;

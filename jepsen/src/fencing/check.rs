@@ -1,7 +1,7 @@
 //! Judges one round by the cluster's state before and after it. No I/O.
 
-use barque_history::Violation;
-use barque_history::appends::Writer;
+use barque_chaos::history::Violation;
+use barque_chaos::history::appends::Writer;
 
 use crate::failure::violation;
 use crate::writers::scenario::{Expected, Scenario};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use barque_history::gaps;
+use barque_chaos::history::gaps;
 use serde::Serialize;
 
 use crate::writers::scenario::Scenario;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use barque_history::Violation;
-use barque_history::appends::{self, Acknowledgements};
+use barque_chaos::history::Violation;
+use barque_chaos::history::appends::{self, Acknowledgements};
 use barque_tests::docker::IMAGE;
 use barque_tests::wait::DEADLINE;
 use barque_tests::wait_for;

@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_chaos::observer::{Endpoint, Observer, Writer};
-use barque_history::Violation;
 use barque_tests::Client;
 use futures::future::join_all;
 use serde_json::Value;

@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_chaos::observer::Writer;
-use barque_history::Violation;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::fleet::{Fleet, MASTERS, NODES, PAUSE};
 use super::observers::Observers;
 use super::operations::{self, in_pod};
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::observed::{get, list};
 
 const REPAIR_TIMEOUT: Duration = Duration::from_mins(8);

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use barque_history::Violation;
-use barque_history::appends::TWO_WRITERS;
+use barque_chaos::history::Violation;
+use barque_chaos::history::appends::TWO_WRITERS;
 use barque_tests::cluster::is_ready;
 use serde::Serialize;
 use serde_json::Value;

@@ -10,7 +10,7 @@ mod workload;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use clap::{Args, ValueEnum};
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::cluster::is_ready;
 use barque_tests::engine::{self, HOST};
 use barque_tests::hosts::Hosts;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::engine::{self, HOST};
 use barque_tests::hosts::Daemon;
 use barque_tests::wait::poll;

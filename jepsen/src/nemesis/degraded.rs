@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use barque_history::gaps::{self, Of};
-use barque_history::{Action, Operation, Outcome};
+use barque_chaos::history::gaps::{self, Of};
+use barque_chaos::history::{Action, Operation, Outcome};
 use barque_tests::Client;
 use futures::future::join_all;
 use http::Method;
@@ -13,8 +13,7 @@ use http::Method;
 use super::{Begun, Nemesis};
 use crate::cluster::Cluster;
 use crate::disk::Trouble;
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::scenario::Scenario;
 use crate::workload::{Answer, CONFIGMAPS, Run, configmap, until};
 

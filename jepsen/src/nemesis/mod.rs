@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_chaos::Fault;
+use barque_chaos::history::Violation;
 use barque_chaos::network::losses::{Loss, Losses};
-use barque_history::Violation;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -24,8 +24,7 @@ use crate::cluster::{Clock, Cluster, PerVersion};
 use crate::disk::{Disk, REPORTED, Trouble};
 use crate::failure::Harness;
 use crate::scenario::{Event, Forgetting, Scenario};
-use crate::workload::Run;
-use crate::workload::every_master_serves;
+use crate::workload::{Run, every_master_serves};
 
 /// What a fault has done so far.
 #[derive(Default)]

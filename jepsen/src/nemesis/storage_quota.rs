@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::Client;
 use http::Method;
 
 use super::{Begun, Nemesis};
 use crate::cluster::{Cluster, STORAGE_QUOTA_MIB};
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 use crate::workload::large::{SECRETS, secret};
 use crate::workload::{Answer, Run, is_over_storage_quota, until};
 

@@ -9,7 +9,7 @@ mod slow_sync;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::wait::poll;
 use clap::Args;
 use serde::Serialize;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_chaos::observer::{History, Observer, SUFFERING_LIMIT};
 use barque_chaos::{Fault, Injected, Program, inject};
-use barque_history::Violation;
 use barque_tests::Client;
 use barque_tests::wait::poll;
 use tokio::task::block_in_place;

@@ -1,6 +1,6 @@
 //! Porcupine on planted anomalies, and against our own checker.
 
-use barque_history::register;
+use barque_chaos::history::register;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_history::Violation;
-use barque_history::appends::TWO_WRITERS;
+use barque_chaos::history::Violation;
+use barque_chaos::history::appends::TWO_WRITERS;
 use barque_tests::hosts::fencing_config;
 use barque_tests::{tools, workspace_root};
 

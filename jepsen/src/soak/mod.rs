@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
 use barque_chaos::observer::Writer;
-use barque_history::Violation;
 use clap::Args;
 use tokio::task::JoinSet;
 

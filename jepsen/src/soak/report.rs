@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use serde::Serialize;
 
 use super::growth::Series;

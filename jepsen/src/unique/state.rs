@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use barque_history::appends::Writer;
+use barque_chaos::history::appends::Writer;
 use serde_json::Value;
 
 use super::writer::{Kind, LABEL, NAMESPACE};

@@ -1,6 +1,6 @@
 //! One writer for each way in which a Pod can be unique, and their manifests. No I/O.
 
-use barque_history::appends::{Between, LINGERING_SCRIPT};
+use barque_chaos::history::appends::{Between, LINGERING_SCRIPT};
 use barque_tests::docker::IMAGE;
 use serde_json::{Map, Value, json};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::cycles::Transaction;
+use barque_chaos::history::cycles::Transaction;
 use http::Method;
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use barque_history::Violation;
-use barque_history::bank::{self, ACCOUNTS, Account, History, OPENING_BALANCE, Read, Status, Transfer};
+use barque_chaos::history::Violation;
+use barque_chaos::history::bank::{self, ACCOUNTS, Account, History, OPENING_BALANCE, Read, Status, Transfer};
 use http::Method;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use http::Method;
 use serde_json::json;
 
@@ -12,8 +12,7 @@ use super::placement::Log;
 use super::{Answer, Run};
 use crate::cluster::{RUNS, SIMULATED_AGENT};
 use crate::failure::violation;
-use crate::scenario::Event;
-use crate::scenario::Scenario;
+use crate::scenario::{Event, Scenario};
 
 /// The Service's EndpointSlices.
 pub const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/jepsen-endpoints/endpointslices";

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::{Action, Operation, Outcome, Violation, register};
+use barque_chaos::history::{Action, Operation, Outcome, Violation, register};
 use http::Method;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

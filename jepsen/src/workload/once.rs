@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_tests::Client;
 use http::Method;
 use serde_json::{Value, json};

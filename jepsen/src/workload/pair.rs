@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use http::Method;
 use serde_json::{Value, json};
 

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::{Answer, Run};
 use crate::cluster::RUNS;
-use crate::failure::Harness;
-use crate::failure::violation;
+use crate::failure::{Harness, violation};
 
 /// The collection.
 pub const PODS: &str = "/api/v1/namespaces/jepsen/pods";

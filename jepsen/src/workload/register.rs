@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::revisions::Listing;
-use barque_history::{Action, Operation, Outcome, Violation, register};
+use barque_chaos::history::revisions::Listing;
+use barque_chaos::history::{Action, Operation, Outcome, Violation, register};
 use http::Method;
 use serde_json::Value;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use http::Method;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use barque_history::watches::{Event, Kind, Segment, Watcher};
+use barque_chaos::history::watches::{Event, Kind, Segment, Watcher};
 use barque_tests::watch::{Event as Received, Watch};
 use tokio::time::Instant;
 

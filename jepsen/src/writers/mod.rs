@@ -11,10 +11,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
+use barque_chaos::history::appends::Acknowledgements;
 use barque_chaos::hosts::WATCHDOG_TIMEOUT;
 use barque_faults::{BUGS, Bug};
-use barque_history::Violation;
-use barque_history::appends::Acknowledgements;
 use barque_tests::cluster::is_ready;
 use barque_tests::hosts::{self, Hosts, Role};
 use barque_tests::wait::DEADLINE;
@@ -68,7 +68,7 @@ pub fn file_variables(writer: &str) -> [(&'static str, String); 2] {
     [("LOG", log_file(writer)), ("ACK", ack_file(writer))].map(|(name, file)| (name, format!("{MOUNT}/{file}")))
 }
 
-/// A container that runs a script of [`barque_history::appends`] on the Pod's volume `data`.
+/// A container that runs a script of [`barque_chaos::history::appends`] on the Pod's volume `data`.
 pub fn writer_container(writer: &str, script: &str) -> Value {
     let field = |name: &str, path: &str| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}});
     let mut variables = vec![field("POD_UID", "metadata.uid"), field("NODE", "spec.nodeName")];

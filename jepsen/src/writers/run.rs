@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
+use barque_chaos::history::Violation;
+use barque_chaos::history::appends::TWO_WRITERS;
 use barque_faults::Bug;
-use barque_history::Violation;
-use barque_history::appends::TWO_WRITERS;
 use futures::FutureExt;
 use serde::Serialize;
 

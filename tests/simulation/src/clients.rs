@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use barque_api::Object;
-use barque_history::cycles::Transaction;
-use barque_history::revisions::Listing;
-use barque_history::watches::{Event as Seen, Kind, Segment, Watcher};
-use barque_history::{Action, Operation, Outcome};
+use barque_chaos::history::cycles::Transaction;
+use barque_chaos::history::revisions::Listing;
+use barque_chaos::history::watches::{Event as Seen, Kind, Segment, Watcher};
+use barque_chaos::history::{Action, Operation, Outcome};
 use barque_store::{
     Draft, EventKind, HistoryError, Key, MasterId, Op, Precondition, Record, RequestId, Revision, Store, StoreError,
     Term, Txn, TxnOutcome, WatchBatch,

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io::{BufWriter, Write as _};
 use std::sync::Arc;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use barque_store::{MasterId, Term};
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -10,8 +10,8 @@ use barque_agent::outbox::Outbox;
 use barque_agent::session::Session;
 use barque_agent::simulated::SimulatedRuntime;
 use barque_api::world::World;
-use barque_node::masters::Masters;
-use barque_node::options::SimulatedOptions;
+use barque_node_client::masters::Masters;
+use barque_node_client::options::SimulatedOptions;
 use tokio_util::sync::CancellationToken;
 
 use crate::office::NODES;
@@ -66,7 +66,7 @@ pub fn start_with(
         ..Machine::default()
     };
     let object = node::node(
-        &barque_node::options::Options::default(),
+        &barque_node_client::options::Options::default(),
         &name,
         shape.zone.as_deref(),
         &machine,

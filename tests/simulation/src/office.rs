@@ -11,7 +11,7 @@ use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_controllers::{CertificateAuthority, Fencing, FencingOptions, OutsideMetrics, Signed};
-use barque_node::masters::Masters;
+use barque_node_client::masters::Masters;
 use barque_pipeline::{Pipeline, PipelineClient, PipelineOptions};
 use barque_raft::RaftStore;
 use barque_runtime::{Client, Duty, DutyContext, Liveness, run_duties};

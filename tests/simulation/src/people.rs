@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::patch::PatchType;
-use barque_history::Violation;
-use barque_node::masters::Masters;
+use barque_chaos::history::Violation;
+use barque_node_client::masters::Masters;
 use barque_pipeline::{DeleteOptions, Door as Way, Patch, RequestContext};
 use barque_store::{EventKind, Revision, Snapshot, Store};
 use parking_lot::Mutex;

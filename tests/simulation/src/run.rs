@@ -4,8 +4,8 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_history::revisions::Change;
-use barque_history::{Violation, cycles, gaps, register, revisions, watches};
+use barque_chaos::history::revisions::Change;
+use barque_chaos::history::{Violation, cycles, gaps, register, revisions, watches};
 use barque_store::{EventKind, Revision, Store, Term};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;

@@ -50,7 +50,7 @@ async fn a_plugin_gives_pods_their_devices() {
     node.until("test -S /var/lib/kubelet/device-plugins/kubelet.sock").await;
     let mut plugin = Command::new("python3");
     plugin.arg("-B").arg(workspace_root().join("tests/clients/devices/plugin.py")).arg(&state);
-    let libraries = [tools::PYTHON.path(), workspace_root().join("src/devices/proto")];
+    let libraries = [tools::PYTHON.path(), workspace_root().join("src/node/node-plugins/proto")];
     plugin.env("PYTHONPATH", std::env::join_paths(libraries).unwrap());
     node.hosts.bed().host(HOST).unwrap().spawn(&plugin, &node.hosts.bed().dir().join("plugin.log")).unwrap();
     offers(&node, "2", "2").await;

@@ -63,7 +63,7 @@ fn own_annotations() -> Value {
 /// The method, the path with another team's namespace in it, and the right.
 fn routes() -> Vec<(Method, String, String)> {
     let declared = r#"(GET|POST|PUT|DELETE) "([^"]+)"(?: if "(\w+)")? => \d+ [\w<>:]+,\s+(\w+)"#;
-    let files = ["src/admin/src/routes.rs", "src/routes/src/releases.rs"];
+    let files = ["src/protocols/admin/src/routes.rs", "src/kubernetes/api/src/routes/releases.rs"];
     let text = files.map(|file| std::fs::read_to_string(workspace_root().join(file)).unwrap()).concat();
     let (declared, parameter) = (Regex::new(declared).unwrap(), Regex::new(r"\{\w+\}").unwrap());
     let route = |it: regex::Captures<'_>| {

@@ -1,6 +1,6 @@
 //! The application: a StatefulSet that appends numbered lines to a file on its claim, and dumps and loads that file.
 
-use barque_history::accidents::Writes;
+use barque_chaos::history::accidents::Writes;
 use barque_tests::cluster::is_ready;
 use barque_tests::docker;
 use barque_tests::wait::{DEADLINE, poll};

@@ -1,4 +1,4 @@
-//! `barque-jepsen game-day --accidents`: the steps of [`barque_history::accidents`] on hosts, with an operator who
+//! `barque-jepsen game-day --accidents`: the steps of [`barque_chaos::history::accidents`] on hosts, with an operator who
 //! follows the advice of `barque cluster status`.
 
 mod advice;
@@ -10,8 +10,8 @@ mod storage;
 
 use std::path::Path;
 
-use barque_history::Violation;
-use barque_history::accidents::{Accident, Step};
+use barque_chaos::history::Violation;
+use barque_chaos::history::accidents::{Accident, Step};
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use barque_history::Violation;
-use barque_history::accidents::{Ledger, Writes};
+use barque_chaos::history::Violation;
+use barque_chaos::history::accidents::{Ledger, Writes};
 use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

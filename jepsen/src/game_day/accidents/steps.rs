@@ -1,6 +1,6 @@
 //! The accidents themselves. They use only commands that 0.5.0 has, so that a run can show its faults too.
 
-use barque_history::accidents::{Accident, Step, Writes};
+use barque_chaos::history::accidents::{Accident, Step, Writes};
 use barque_tests::wait::{DEADLINE, poll};
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use barque_history::accidents::Writes;
+use barque_chaos::history::accidents::Writes;
 use barque_tests::wait::poll;
 
 use super::application::{FULL_NAME, writes_in};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::Object;
-use barque_history::cycles::Transaction;
-use barque_history::{Action, Outcome};
+use barque_chaos::history::cycles::Transaction;
+use barque_chaos::history::{Action, Outcome};
 use barque_store::{Draft, Op, Precondition, Record, RequestId, Revision, Store, StoreError, Txn};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

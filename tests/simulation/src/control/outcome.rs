@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use barque_history::Violation;
+use barque_chaos::history::Violation;
 use serde::{Deserialize, Serialize};
 
 /// For reads and writes, because the two runs draw different delays.

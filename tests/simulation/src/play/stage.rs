@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::patch::PatchType;
 use barque_api::{Object, StatusError};
-use barque_node::masters::Masters;
+use barque_node_client::masters::Masters;
 use barque_pipeline::{
     DeleteOptions, Door, MasterIdentity, Patch, Pipeline, PipelineClient, Propagation, RequestContext, Target,
 };

@@ -30,8 +30,8 @@ impl Storage {
     }
 
     pub fn start_driver(&self, host: &str, name: &str) {
-        let protos =
-            std::env::var_os("BARQUE_CSI_PROTOS").map_or_else(|| workspace_root().join("src/csi/proto"), PathBuf::from);
+        let protos = std::env::var_os("BARQUE_CSI_PROTOS")
+            .map_or_else(|| workspace_root().join("src/node/node-plugins/proto"), PathBuf::from);
         let mut command = Command::new("python3");
         command.arg("-B").arg(workspace_root().join("tests/clients/csi/driver.py")).arg(name).arg(&self.dir);
         command.env("PYTHONPATH", std::env::join_paths([tools::PYTHON.path(), protos]).unwrap());

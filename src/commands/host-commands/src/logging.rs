@@ -1,0 +1,236 @@
+//! Log output: to standard error, text or JSON.
+
+mod spans;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io;
+use std::panic::PanicHookInfo;
+
+use barque_config::LogConfig;
+use barque_process::journal::{self, Priority};
+use tracing::{Dispatch, Level, Metadata};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+use self::spans::{Deferred, Line};
+
+/// Crates whose modules had the log target `barque::MODULE` in earlier releases.
+const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config", "barque_machine"];
+
+/// The crates that hold former modules of `barque_server`: one module each, or several.
+const SERVER_PARTS: &[(&str, Option<&str>)] = &[
+    ("barque_acme", Some("acme")),
+    ("barque_backup_service", Some("backup")),
+    ("barque_cluster_settings", Some("cluster_settings")),
+    ("barque_publish", Some("publish")),
+    ("barque_releases", Some("releases")),
+    ("barque_restore", Some("restore")),
+    ("barque_admin_server", None),
+    ("barque_certificates", None),
+    ("barque_master", None),
+];
+
+/// These log an error for every call that a shutdown interrupts. A real failure of Raft is logged where it occurs.
+/// netlink warns of each remaining entry of a dump that is interrupted and repeated.
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,netlink_proto=error";
+
+/// Repeats each directive of an earlier release for the crates that may hold that module.
+fn with_moved_targets(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque::")) {
+        directives.extend(MOVED_TO.iter().map(|name| format!("{name}::{rest}")));
+        directives.extend(rest.strip_prefix("server").map(|level| format!("barque_server::replica{level}")));
+    }
+    for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque_apiserver")) {
+        directives.push(format!("barque_pipeline{rest}"));
+    }
+    let named: Vec<String> =
+        directives.iter().map(String::as_str).chain(filter.split(',')).map(|it| it.trim().to_owned()).collect();
+    for rest in named.iter().filter_map(|directive| directive.strip_prefix("barque_server")) {
+        for (name, module) in SERVER_PARTS {
+            let inner =
+                module.zip(rest.strip_prefix("::")).map_or(Some(rest), |(module, path)| path.strip_prefix(module));
+            directives.extend(inner.map(|inner| format!("{name}{inner}")));
+        }
+    }
+    for rest in named.iter().filter_map(|directive| directive.strip_prefix("barque_agent::docker::")) {
+        directives.push(format!("barque_agent::{rest}"));
+    }
+    // Last, so that a directive with the current name wins.
+    directives.push(filter.to_owned());
+    directives.join(",")
+}
+
+/// A later directive for the same module wins, so a user can still name them.
+fn with_quiet_targets(filter: &str) -> String {
+    // tungstenite traces every payload, which includes the input of `kubectl exec`.
+    format!("{QUIET},tungstenite=off,{filter}")
+}
+
+/// Standard error, with a priority for the journal. The formatter writes each event in one call.
+struct Stderr(Priority);
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self(match *event.level() {
+            Level::ERROR => Priority::Error,
+            Level::WARN => Priority::Warning,
+            Level::INFO => Priority::Info,
+            _ => Priority::Debug,
+        })
+    }
+}
+
+impl io::Write for Stderr {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        journal::write(self.0, lines).map(|()| lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The default hook's message, with a priority.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+    journal::print(Priority::Critical, &format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>")));
+    if backtrace.status() == BacktraceStatus::Captured {
+        journal::print(Priority::Critical, &format!("stack backtrace:\n{backtrace}"));
+    }
+}
+
+/// Installs the process's log output.
+///
+/// # Errors
+/// When the filter cannot be parsed.
+pub fn install(log: &LogConfig) -> Result<(), ParseError> {
+    if journal::is_connected() {
+        std::panic::set_hook(Box::new(report_panic));
+    }
+    subscriber(log, Stderr(Priority::Info))?.init();
+    Ok(())
+}
+
+fn subscriber<W>(log: &LogConfig, writer: W) -> Result<Dispatch, ParseError>
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let directives = with_quiet_targets(&with_moved_targets(&log.level));
+    // Also a filter that names only some modules gets their lines with the spans of others.
+    let filter = EnvFilter::builder().parse(format!("{}=error,{directives}", spans::TARGET))?;
+    // A line that cannot be written (its file is on a full disk, say) is lost. To complain about it on standard
+    // error, which is what failed, would panic, and take whichever thread had something to say with it.
+    let output = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).log_internal_errors(false);
+    let registry = tracing_subscriber::registry();
+    Ok(if log.json {
+        Dispatch::new(registry.with(Deferred(output.json().event_format(Line::Json))).with(filter))
+    } else {
+        Dispatch::new(registry.with(Deferred(output.event_format(Line::Text))).with(filter))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::filter::{LevelFilter, Targets};
+
+    use super::*;
+
+    /// Three lines without their times: one before a span, and two in it.
+    fn lines(level: &str, json: bool) -> Vec<String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = LogConfig { level: level.to_owned(), json };
+        tracing::dispatcher::with_default(&subscriber(&log, file.reopen().unwrap()).unwrap(), || {
+            tracing::warn!(target: "app", "outside");
+            let late = tracing::field::Empty;
+            let span = tracing::error_span!(target: "barque_span", parent: None, "work", id = "a\"\n", late);
+            let _entered = span.enter();
+            tracing::warn!(target: "app", count = 1, "work: failed");
+            span.record("late", "b");
+            tracing::warn!(target: "app", id = 2, "own");
+        });
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        text.lines().map(|line| line.split_once('Z').unwrap().1.to_owned()).collect()
+    }
+
+    #[test]
+    fn lines_keep_their_shape_and_end_with_the_fields_of_their_span() {
+        for level in ["info", "warn", "app=warn", "barque=off,app=warn"] {
+            assert_eq!(
+                lines(level, false),
+                [
+                    "  WARN app: outside",
+                    r#"  WARN app: work: failed count=1 id="a\"\n""#,
+                    r#"  WARN app: own id=2 late="b""#,
+                ]
+            );
+            assert_eq!(
+                lines(level, true),
+                [
+                    r#"","level":"WARN","fields":{"message":"outside"},"target":"app"}"#,
+                    r#"","level":"WARN","fields":{"message":"work: failed","count":1,"id":"a\"\n"},"target":"app"}"#,
+                    r#"","level":"WARN","fields":{"message":"own","id":2,"late":"b"},"target":"app"}"#,
+                ]
+            );
+        }
+    }
+
+    #[test]
+    fn filters_of_earlier_releases_select_the_same_modules() {
+        let filter: Targets = with_moved_targets("warn,barque::server=info,barque::certificates=info").parse().unwrap();
+        let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
+        assert!(
+            logs("barque_server::server") && logs("barque_master_core::replica") && logs("barque_pki::certificates")
+        );
+        assert!(!logs("barque_backup_service"));
+        for (filter, expected) in
+            [("barque_server=info", [true; 3]), ("barque_server::acme=info", [true, false, false])]
+        {
+            let filter: Targets = with_moved_targets(filter).parse().unwrap();
+            let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
+            assert_eq!(
+                ["barque_certificates::acme::order", "barque_publish", "barque_master_core::vip"].map(logs),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn websocket_payloads_are_not_traced() {
+        let filter: Targets = with_quiet_targets("trace").parse().unwrap();
+        let traces = |target| filter.would_enable(target, &LevelFilter::TRACE.into_level().unwrap());
+        assert!(traces("barque_apiserver::http") && !traces("tungstenite::protocol::frame"));
+    }
+
+    #[test]
+    fn filters_for_the_api_server_also_select_the_pipeline() {
+        let logs = |filter: &str, target| {
+            let filter: Targets = with_moved_targets(filter).parse().unwrap();
+            filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap())
+        };
+        assert!(logs("warn,barque_apiserver=info", "barque_pipeline::pipeline::execute"));
+        assert!(logs("warn,barque_pipeline::auth=info", "barque_pipeline::auth::webhook"));
+        assert!(!logs("warn,barque_pipeline::auth=info", "barque_pipeline::audit"));
+        assert!(!logs("barque_pipeline=warn,barque_apiserver=info", "barque_pipeline::audit"));
+    }
+
+    #[test]
+    fn calls_that_a_shutdown_interrupts_are_not_errors() {
+        let logs = |filter: &str, target| {
+            let filter: Targets = with_quiet_targets(filter).parse().unwrap();
+            filter.would_enable(target, &LevelFilter::ERROR.into_level().unwrap())
+        };
+        let default = LogConfig::default().level;
+        assert!(logs(&default, "openraft::core::raft_core") && !logs(&default, "openraft::raft::raft_inner"));
+        assert!(logs("openraft::raft::raft_inner=error", "openraft::raft::raft_inner"));
+    }
+}
