@@ -28,7 +28,7 @@ mkdir -p "$work/$name/bin" "$docs/third-party" "$out"
 install -m 755 "$binary" "$work/$name/bin/barque"
 install -m 644 "$source"/{README.md,CHANGELOG.md} "$docs"
 install -m 644 "$source/LICENSE" "$docs/copyright"
-install -m 644 "$source"/src/console-page/vendor/*.copyright "$docs/third-party"
+install -m 644 "$source"/src/shared/console-page/vendor/*.copyright "$docs/third-party"
 
 # The tar of macOS would add the builder's extended attributes.
 owner=(--uid 0 --gid 0)

@@ -90,7 +90,7 @@ stage_prefix() {
     install -D -m 644 "$source/$page" "share/doc/barque/$page"
   done
   install -m 644 "$source/LICENSE" share/doc/barque/copyright
-  install -D -m 644 -t share/doc/barque/third-party "$source"/src/console-page/vendor/*.copyright
+  install -D -m 644 -t share/doc/barque/third-party "$source"/src/shared/console-page/vendor/*.copyright
 }
 
 # Packages rpm/root, which has that prefix as usr/, as the file $1. rpmbuild deletes rpm/root.

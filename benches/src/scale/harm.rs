@@ -43,13 +43,13 @@ mod tests {
     #[test]
     fn each_phrase_is_still_logged() {
         let sources = [
-            "monitor/src/quorum.rs",
-            "master/src/fitness.rs",
-            "runtime/src/duty.rs",
-            "agent/src/session/mod.rs",
-            "agent/src/session/mod.rs",
-            "sessions/src/session.rs",
-            "sessions/src/session.rs",
+            "master/monitor/src/quorum.rs",
+            "master/master-core/src/fitness.rs",
+            "workloads/runtime/src/duty.rs",
+            "node/agent/src/session/mod.rs",
+            "node/agent/src/session/mod.rs",
+            "workloads/sessions/src/session.rs",
+            "workloads/sessions/src/session.rs",
         ];
         assert_eq!(sources.len(), HARMS.len());
         for ((_, line), source) in HARMS.into_iter().zip(sources) {
