@@ -8,8 +8,8 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, ToSpan};
+use barque_model::k8s_openapi::jiff::tz::TimeZone;
+use barque_model::k8s_openapi::jiff::{SignedDuration, Timestamp, ToSpan};
 
 /// Of a CronJob: when its schedule or time zone was last edited. No Job starts for an earlier time.
 pub const SCHEDULE_CHANGED: &str = "barque.dev/schedule-changed";

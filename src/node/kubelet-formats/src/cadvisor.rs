@@ -2,7 +2,7 @@
 //! has only `id="/"`, a Pod has no `image`, and a sandbox, which carries the Pod's
 //! network counters, has no `container`.
 
-use jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 
 use crate::exposition::{Family, Page, labels};
 use crate::stats::{Container, Filesystem, Interface, Node, PodRef, Stat, Usage};

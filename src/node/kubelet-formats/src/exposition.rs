@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 
 /// A metric's name and help text.
 pub(crate) type Family = (&'static str, &'static str);

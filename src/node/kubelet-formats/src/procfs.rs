@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 
 use crate::stats::{Interface, Node, Stat};
 

@@ -1,6 +1,6 @@
 //! `/stats/summary`, in the form of `k8s.io/kubelet/pkg/apis/stats/v1alpha1`.
 
-use jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::stats::{Container, Filesystem, Interface, Node, Pod, Stat, Usage, Volume};

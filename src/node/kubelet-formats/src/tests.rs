@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use barque_model::k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::cgroup::{self, Detail};
