@@ -8,28 +8,30 @@ git cat-file -e "$revision^{commit}" || { echo "$revision is not in this clone: 
 
 if [ ! -d "$source" ]; then
   mkdir -p "$source.part"
-  # Without the other tests named `it`: `--test it` would build them, and `--package` would change features.
-  git archive "$revision" -- . ':!*/tests/it/*' ':!*/tests/it.rs' | tar -x -m -C "$source.part"
+  git archive "$revision" | tar -x -m -C "$source.part"
   # Cargo would take the members of two workspaces for the same. The path of this wrapper keeps them apart.
   ln -sf /usr/bin/env "$2/env"
   mv "$source.part" "$source"
 fi
 
-# Today's profiles, which end Cargo.toml. The revision's own crates get no overrides: it may lack some.
+# The program, with today's profiles, which end Cargo.toml. The revision's own crates get no overrides: it may lack some.
 {
-  git show "$revision:Cargo.toml" | sed '/^\[profile\./,$d'
+  git show "$revision:Cargo.toml" | sed -E '/^\[profile\./,$d; s|^members = \[("src[^"]*").*|members = [\1, "today"]|'
   sed -n '/^barque-/d; /^\[profile\./,$p' Cargo.toml
 } >"$source/Cargo.toml"
 
-# Newer dependencies turn on features of older ones. A member that is never compiled asks for them.
+# A compiled dependency is shared only if it has the same version and features. A member that is never compiled asks
+# for today's features, and today's lock file has the versions. Cargo adds those that only the revision needs.
 dependencies() {
   sed -n '/^barque-/d; /^\[workspace.dependencies]/,/^\[/{/^[a-z]/p}' "$1"
 }
-newer=$(awk 'NR == FNR { old[$1]; next } !($1 in old)' <(dependencies "$source/Cargo.toml") <(dependencies Cargo.toml))
-if [ -n "$newer" ]; then
-  member=$source/src/newer-dependencies
-  mkdir -p "$member/src"
-  touch "$member/src/lib.rs"
-  printf '%s\n' '[package]' 'name = "newer-dependencies"' 'edition = "2024"' '[dependencies]' "$newer" >"$member/Cargo.toml"
-  cargo metadata --format-version 1 --filter-platform host-tuple --manifest-path "$source/Cargo.toml" >/dev/null
-fi
+mkdir -p "$source/today/src"
+touch "$source/today/src/lib.rs"
+{
+  printf '%s\n' '[package]' 'name = "today"' 'edition = "2024"' '[dependencies]'
+  # Not another version of what the revision has: two of them can conflict.
+  awk -F '"' '{ split($1, words, " "); name = words[1] } NR == FNR { old[name] = $2; next } !(name in old) || old[name] == $2' \
+    <(dependencies "$source/Cargo.toml") <(dependencies Cargo.toml)
+} >"$source/today/Cargo.toml"
+cp Cargo.lock "$source/Cargo.lock"
+cargo metadata --format-version 1 --filter-platform host-tuple --manifest-path "$source/Cargo.toml" >/dev/null
