@@ -14,7 +14,5 @@ pub enum AuthorityStep {
     Finish,
 }
 
-/// How every version begins its refusal of a step that would lock the caller out.
-pub const OLD_KUBECONFIG: &str = "your kubeconfig uses only the old CA";
-/// The reason of that refusal's cause. Masters up to 0.4.0 send none.
+/// The reason of the cause with which a master refuses a step that would lock the caller out.
 pub const OLD_KUBECONFIG_CAUSE: &str = "OldKubeconfig";

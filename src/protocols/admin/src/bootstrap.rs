@@ -5,8 +5,6 @@ use std::time::Duration;
 use barque_pki::handshake::Verifier;
 use rustls::ClientConfig;
 use rustls_pki_types::CertificateDer;
-use serde::Serialize;
-use serde_json::Value;
 
 use crate::address::{CLUSTER_PORT_HINT, completed};
 use crate::remote::Remote;
@@ -90,38 +88,6 @@ async fn tls(server: &str, token: &Token) -> Result<ClientConfig, RequestError> 
 /// A client that talks to the token's cluster and to nobody else.
 pub async fn connect(server: &str, token: &Token) -> Result<Remote, RequestError> {
     Ok(Remote::with_tls(&completed(server), tls(server, token).await?, CONNECT_TIMEOUT))
-}
-
-/// As [`connect`], for [`post`].
-#[expect(clippy::disallowed_methods, reason = "talks only to masters")]
-pub async fn client(server: &str, token: &Token) -> Result<reqwest::Client, RequestError> {
-    let tls = tls(server, token).await?;
-    reqwest::Client::builder()
-        .connect_timeout(CONNECT_TIMEOUT)
-        .timeout(ANSWER_TIMEOUT)
-        .no_proxy()
-        .tls_backend_preconfigured(tls)
-        .build()
-        .map_err(|source| RequestError::Http { server: server.to_owned(), source })
-}
-
-/// Sends a question, and gives the answer if it is no refusal.
-pub async fn post<T: Serialize + Sync>(
-    client: &reqwest::Client,
-    server: &str,
-    path: &str,
-    asked: &T,
-) -> Result<Value, RequestError> {
-    let http = |source| RequestError::Http { server: server.to_owned(), source };
-    let answer = client.post(format!("{}{path}", completed(server))).json(asked).send().await.map_err(http)?;
-    let code = answer.status();
-    let text = answer.text().await.map_err(http)?;
-    if !code.is_success() {
-        let status: Value = serde_json::from_str(&text).unwrap_or_default();
-        let message = status["message"].as_str().map_or_else(|| format!("{code}: {text}"), ToOwned::to_owned);
-        return Err(RequestError::Refused(message));
-    }
-    serde_json::from_str(&text).map_err(|error| unreadable(server, &error))
 }
 
 /// The error for a response that cannot be decoded.

@@ -89,7 +89,7 @@ impl fmt::Display for Severity {
     }
 }
 
-/// A problem, or something that could not be checked. Masters of 0.3.0 send only the first three fields.
+/// A problem, or something that could not be checked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// What it is about.
@@ -187,7 +187,7 @@ impl Finding {
 }
 
 /// What `/barque/v1/cluster?full=true` adds to the status.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Health {
     /// Everything in `problems`, in the same order, and then the advisory ones.
     pub findings: Vec<Finding>,

@@ -16,7 +16,7 @@ pub struct ImageList {
     pub limit_bytes: Option<u64>,
     /// The platforms of the nodes that can hold images, such as `linux/amd64`.
     pub platforms: Vec<String>,
-    /// Whether every node takes layers that are compressed with gzip. Agents of 0.4.0 do not.
+    /// Always set: without it, commands of 0.6.0 do not compress layers.
     pub accepts_compressed: bool,
     /// The names of those that are yet to be written to the bucket.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -39,7 +39,7 @@ pub struct NewImage {
 }
 
 impl NewImage {
-    /// From its fields.
+    /// One that avoids no node.
     pub fn new(contents: Contents, source_id: String, command: String) -> Self {
         Self { contents, source_id, command, avoid: Vec::new() }
     }
@@ -92,13 +92,6 @@ pub struct Position {
     pub offset: u64,
 }
 
-impl Position {
-    /// From its fields.
-    pub fn new(file: Digest, offset: u64) -> Self {
-        Self { file, offset }
-    }
-}
-
 /// How far the cluster is with an uploaded image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -122,7 +115,7 @@ pub struct ImageDefaults {
     /// `ports.allAddresses`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_addresses: bool,
-    /// The ingress add-on runs with `traefik.strict`, and Traefik's CRDs are installed.
+    /// The ingress add-on runs, and Traefik's CRDs are installed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub serves_middlewares: bool,
 }

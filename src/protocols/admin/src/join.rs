@@ -4,10 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use barque_model::member::MemberRole;
 use barque_settings::{
-    ConfigError, Defaults, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig,
-    VolumesConfig, WireGuardConfig,
+    ConfigError, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig, VolumesConfig,
+    WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
+
+/// The version of the join protocol, which a joining member sends as the parameter `defaults`. A master refuses a
+/// lower one, whose sender would take unset options for off.
+pub const PROTOCOL_VERSION: u8 = 8;
 
 /// What a joining machine asks for.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -27,6 +31,9 @@ pub struct Asked {
     pub names: Vec<String>,
     /// A certificate request (PEM): its key counts, what it says does not.
     pub request: String,
+    /// The name of the dead machine that it replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace: Option<String>,
 }
 
 /// What it gets.
@@ -51,17 +58,14 @@ pub struct Admitted {
     pub encryption_keys: Option<String>,
     /// The front proxy's certificate; not for witnesses.
     pub front_proxy: Option<FrontProxyFiles>,
-    /// The cluster's network settings; older masters send none.
-    #[serde(default)]
+    /// The cluster's network settings.
     pub networks: ClusterNetworks,
     /// The settings that live in the cluster, if it has any; not for witnesses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<serde_json::Value>,
 }
 
-/// The network settings that all masters must share. A joining master declares
-/// that it adopts them with the query parameter `networks=true`, and the latest
-/// generation of defaults that it knows with `defaults=N`.
+/// The network settings that all masters must share.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterNetworks {
@@ -75,9 +79,9 @@ pub struct ClusterNetworks {
     /// The API's virtual IP.
     #[serde(default)]
     pub vip: Option<IpAddr>,
-    /// The generation of default settings.
-    #[serde(default)]
-    pub defaults: Defaults,
+    /// Only from a master of 0.6.0: the `defaults` of its file, for `barque_config::migrate::master`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defaults: Option<u8>,
     /// The `ingress` section.
     #[serde(default)]
     pub ingress: IngressConfig,
@@ -136,6 +140,9 @@ pub struct NodeAsked {
     pub names: Vec<String>,
     /// A certificate request (PEM).
     pub request: String,
+    /// The name of the dead machine that it replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace: Option<String>,
 }
 
 /// What it gets.
@@ -148,7 +155,23 @@ pub struct NodeAdmitted {
     pub authority: String,
     /// Where masters take sessions (`host:port`).
     pub masters: Vec<String>,
-    /// The cluster's default for `upgrades.enabled`; older masters send none.
-    #[serde(default)]
+    /// Whether the admitting master has `upgrades.enabled`.
     pub upgrades_enabled: bool,
+    /// Says `nodes.mountNamespaces` in the form that nodes and masters of 0.6.0 know; see [`Self::defaults_for`].
+    pub defaults: u8,
+}
+
+impl NodeAdmitted {
+    /// The lowest `defaults` with which an agent of 0.6.0 has mount namespaces.
+    const WITH_MOUNT_NAMESPACES: u8 = 5;
+
+    /// The value of [`Self::defaults`] in a cluster with this `nodes.mountNamespaces`.
+    pub fn defaults_for(mounts_namespaces: bool) -> u8 {
+        if mounts_namespaces { Self::WITH_MOUNT_NAMESPACES } else { Self::WITH_MOUNT_NAMESPACES - 1 }
+    }
+
+    /// The node's `mountNamespaces`.
+    pub fn mounts_namespaces(&self) -> bool {
+        self.defaults >= Self::WITH_MOUNT_NAMESPACES
+    }
 }

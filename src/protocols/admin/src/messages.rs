@@ -1,65 +1,28 @@
-//! The bodies of the routes that have no module of their own. Released masters refuse a request
-//! with a field that they do not know, so a new one is left out unless it is used.
+//! The bodies of the routes that have no module of their own. A master refuses a request
+//! with a field that it does not know, so a new one is left out unless it is used.
 #![allow(missing_docs, reason = "the table of routes and docs/reference/admin-api.md describe them")]
 
 use std::collections::BTreeMap;
 
-use barque_api::routes::{Body, Bytes, Payload, StatusError, invalid_body};
 use barque_model::member::MemberRole;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::authority::AuthorityStep;
-use crate::findings::{BackupHealth, Finding, Health};
+use crate::findings::{BackupHealth, Finding};
 use crate::join::NodeAdmitted;
 use crate::operations::Operation;
-use crate::status::{BrokenLink, ClusterStatus, StorageView};
-use crate::survival::{Safeguards, SurvivalReport};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MasterAddresses {
     pub masters: Vec<String>,
 }
 
-/// A join request, and the machine that it replaces. That is a field because older masters
-/// refuse an unknown field, and would ignore a parameter.
-pub struct Joining<T> {
-    pub asked: T,
-    pub replace: Option<String>,
-}
-
-/// Not derived: `flatten` would accept unknown fields.
-impl<T: Serialize + DeserializeOwned> Body for Joining<T> {
-    fn encode(&self) -> Payload {
-        let mut document = json!(self.asked);
-        if let Some(old) = &self.replace {
-            document["replace"] = json!(old);
-        }
-        document.encode()
-    }
-
-    fn decode(bytes: &Bytes) -> Result<Self, StatusError> {
-        let mut document = Value::decode(bytes)?;
-        let replace = document.as_object_mut().and_then(|fields| fields.remove("replace")).unwrap_or_default();
-        let asked = serde_json::from_value(document).map_err(invalid_body)?;
-        Ok(Self { asked, replace: serde_json::from_value(replace).map_err(invalid_body)? })
-    }
-}
-
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 pub enum NodeAdmission {
-    Pending {
-        waits_for: String,
-    },
-    Admitted {
-        #[serde(flatten)]
-        node: NodeAdmitted,
-        /// The cluster's generation of defaults, as a number because the node may not know it; older masters send none.
-        #[serde(default)]
-        defaults: u8,
-    },
+    Pending { waits_for: String },
+    Admitted(NodeAdmitted),
 }
 
 /// A certificate, and a request that is signed with its key. Both are PEM.
@@ -77,44 +40,14 @@ pub enum Reissued {
     Issued { certificate: String },
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Status {
-    #[serde(flatten)]
-    pub cluster: ClusterStatus,
-    pub storage: Option<StorageView>,
-    #[serde(default)]
-    pub broken_links: Vec<BrokenLink>,
-    #[serde(default)]
-    pub wireguard: bool,
-    /// The member that has the restart lock.
-    pub restarting: Option<String>,
-    /// Only on request, and not from masters of 0.2.0.
-    #[serde(flatten)]
-    pub health: Option<Health>,
-}
-
 /// What only one master knows.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct OwnHealth {
+pub struct OwnReport {
     pub certificates: CertificateReport,
     /// Absent if it schedules none.
     pub backups: Option<BackupHealth>,
-}
-
-/// The same with what that master finds by itself.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct OwnReport {
-    #[serde(flatten)]
-    pub health: OwnHealth,
-    /// Absent if it has not looked. Their texts name neither their objects nor the master.
-    pub findings: Option<Vec<Finding>>,
-}
-
-impl OwnReport {
-    pub fn new(health: OwnHealth, findings: Option<Vec<Finding>>) -> Self {
-        Self { health, findings }
-    }
+    /// Their texts name neither their objects nor the master.
+    pub findings: Vec<Finding>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -179,24 +112,6 @@ pub struct OwnCas {
 #[serde(deny_unknown_fields)]
 pub struct CancelledCa {
     pub next: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Survival {
-    #[serde(flatten)]
-    pub report: SurvivalReport,
-    pub safeguards: Option<Safeguards>,
-    pub teams: Option<Teams>,
-}
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Teams {
-    /// Whether the admission plugin `NamespaceIsolation` is on.
-    pub isolation: bool,
-    pub count: usize,
-    pub problems: Vec<String>,
-    /// Namespaces that are no team's, though people have roles in them.
-    pub open: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -50,13 +50,6 @@ pub struct PortReport {
     pub members: Vec<MemberPorts>,
 }
 
-impl PortReport {
-    /// A response.
-    pub fn new(role: Entrant, answered_by: String, reached: Vec<String>, members: Vec<MemberPorts>) -> Self {
-        Self { role, answered_by, reached, members }
-    }
-}
-
 /// Where a member listens.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -71,11 +64,4 @@ pub struct MemberPorts {
     pub witness: bool,
     /// Whether it has just responded to the master that reports.
     pub responds: bool,
-}
-
-impl MemberPorts {
-    /// An item of [`PortReport::members`].
-    pub fn new(name: String, address: String, url: String, witness: bool, responds: bool) -> Self {
-        Self { name, address, url, witness, responds }
-    }
 }

@@ -19,6 +19,8 @@ use crate::notifications::{Deliveries, Delivery, Gap, Muted};
 use crate::ports::{PortCheck, PortReport};
 use crate::revocation::{Outcome, Readmit, Revocations, Revoke};
 use crate::settings::{Accepted, Change, Confirmation, Overview};
+use crate::status::ClusterStatus;
+use crate::survival::SurvivalReport;
 use crate::timeline::Timeline;
 use crate::usage::UsageHistory;
 use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequest};
@@ -32,11 +34,11 @@ routes! {
     GetChallenge { token: String } = GET "/acme-challenges/{token}" => 200 Raw, Anyone, Always;
     /// Where agents connect. Nodes and witnesses have no role that would grant the URL.
     ListMasters {} = GET "/masters" => 200 MasterAddresses, Authenticated, Always;
-    /// Joins as a member. [`crate::join::ClusterNetworks`] explains the parameters.
-    Join { networks: bool, defaults: String } body: Joining<Asked> =
+    /// Joins as a member. `defaults` is [`crate::join::PROTOCOL_VERSION`], and masters of 0.6.0 need `networks=true`.
+    Join { networks: bool, defaults: String } body: Asked =
         POST "/join" => 201 Admitted, JoinToken, IfNotExecuted;
     /// Joins as a node. The status is 202 while it awaits approval.
-    JoinNode {} body: Joining<NodeAsked> = POST "/join/node" => 201 NodeAdmission, JoinToken, IfNotExecuted;
+    JoinNode {} body: NodeAsked = POST "/join/node" => 201 NodeAdmission, JoinToken, IfNotExecuted;
     /// Replaces a certificate that is not valid now; see [`crate::reissue`].
     ReissueCertificate {} body: InvalidCertificate = POST "/join/certificate" => 200 Reissued, Anyone, Always;
 
@@ -45,13 +47,11 @@ routes! {
     /// Changes nothing. The master connects to the joining machine, and lists the members' ports.
     CheckJoinPorts {} body: PortCheck = POST "/join/ports" => 200 PortReport, JoinToken, Always;
     /// The cluster as one master sees it.
-    GetStatus {} = GET "/cluster" => 200 Status, Url, Always;
+    GetStatus {} = GET "/cluster" => 200 ClusterStatus, Url, Always;
     /// The same with all findings, which take longer. With `bucket` the master also reads the newest backup there.
-    GetFullStatus { full: bool, bucket: bool } = GET "/cluster" if "full" => 200 Status, Url, Always;
-    /// Another master's part in it.
-    GetOwnHealth {} = POST "/cluster/health/own" => 200 OwnHealth, Master, Always;
-    /// The same with that master's findings. One of 0.3.0 ignores the parameter.
-    GetOwnReport { findings: bool } = POST "/cluster/health/own" if "findings" => 200 OwnReport, Master, Always;
+    GetFullStatus { full: bool, bucket: bool } = GET "/cluster" if "full" => 200 ClusterStatus, Url, Always;
+    /// Another master's part in it. Masters of 0.6.0 need `findings=true`.
+    GetOwnReport { findings: bool } = POST "/cluster/health/own" => 200 OwnReport, Master, Always;
     /// What has happened from `since` until `until`, which are RFC 3339 or empty. It needs no quorum.
     GetTimeline { since: String, until: String } = GET "/cluster/timeline" => 200 Timeline, Url, Always;
     /// Another master's times without a quorum.
@@ -74,7 +74,7 @@ routes! {
     /// The state of the Pod network.
     GetNetwork {} = GET "/cluster/network" => 200 NetworkStatus, Url, Always;
     /// What would survive the loss of a zone.
-    GetSurvival {} = GET "/cluster/survive" => 200 Survival, Url, Always;
+    GetSurvival {} = GET "/cluster/survive" => 200 SurvivalReport, Url, Always;
     /// Who leads, and who led.
     GetLeadership {} = GET "/leadership" => 200 LeadershipReport, Url, Always;
     /// What expires when.

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::findings::Health;
+
 /// The cluster at a glance.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
     /// The cluster's id.
@@ -30,9 +32,22 @@ pub struct ClusterStatus {
     pub members: Vec<MemberView>,
     /// What somebody should look at.
     pub problems: Vec<String>,
+    /// The size of the state and its limit, if it has one.
+    pub storage: Option<StorageView>,
+    /// Masters and nodes that do not reach each other.
+    #[serde(default)]
+    pub broken_links: Vec<BrokenLink>,
+    /// Whether Pod traffic is encrypted.
+    #[serde(default)]
+    pub wireguard: bool,
+    /// The member that has the restart lock.
+    pub restarting: Option<String>,
+    /// Only with `full=true`.
+    #[serde(flatten)]
+    pub health: Option<Health>,
 }
 
-/// The size of the state and its limit: `storage` in the response.
+/// The size of the state and its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageView {
@@ -42,7 +57,7 @@ pub struct StorageView {
     pub quota_bytes: u64,
 }
 
-/// A master and a live node that do not reach each other: an item of `brokenLinks` in the response.
+/// A master and a live node that do not reach each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokenLink {

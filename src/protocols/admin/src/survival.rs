@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 pub const NEEDS_REGISTRY: &str = "a failover needs the registry for these images";
 
 /// What would become of everything.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SurvivalReport {
     /// Everything survives the loss of any single zone. Never true while a
@@ -24,6 +24,23 @@ pub struct SurvivalReport {
     /// The Pods that belong to a StatefulSet or have opted in to fencing; those that wait come first.
     #[serde(default)]
     pub stateful_pods: Vec<StatefulPodReport>,
+    /// The security settings that the responding master runs with.
+    pub safeguards: Safeguards,
+    /// How well teams are kept apart.
+    pub teams: Teams,
+}
+
+/// The isolation of teams.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Teams {
+    /// Whether the admission plugin `NamespaceIsolation` is on.
+    pub isolation: bool,
+    /// How many teams there are.
+    pub count: usize,
+    /// Where their isolation is incomplete.
+    pub problems: Vec<String>,
+    /// Namespaces that are no team's, though people have roles in them.
+    pub open: Vec<String>,
 }
 
 /// What becomes of a stateful Pod when its machine dies.
@@ -151,8 +168,8 @@ pub enum Fate {
     Kept,
 }
 
-/// The security settings that the responding master runs with: `safeguards` in the response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The security settings that the responding master runs with.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Safeguards {
     /// `storage.encryptionKeys` is set.

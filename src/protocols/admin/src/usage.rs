@@ -48,10 +48,3 @@ pub struct Amounts {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
 }
-
-impl Amounts {
-    /// From its fields.
-    pub fn new(used: u64, requests: u64, limit: Option<u64>) -> Self {
-        Self { used, requests, limit }
-    }
-}

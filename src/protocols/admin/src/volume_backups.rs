@@ -47,9 +47,8 @@ pub struct ClaimBackups {
     pub restore: Option<Restore>,
     /// The id of the last restore that has finished.
     pub restored: Option<String>,
-    /// What masters of 0.3.0 do not say.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lineage: Option<ClaimLineage>,
+    /// Which of its backups is the right one.
+    pub lineage: ClaimLineage,
 }
 
 /// Which backup is the right one for a claim, and whether it can be relied on.
@@ -169,12 +168,12 @@ impl fmt::Display for BackupChoice {
 impl ClaimBackups {
     /// See [`ClaimLineage::choice`].
     pub fn choice(&self) -> Option<&BackupChoice> {
-        self.lineage.as_ref()?.choice.as_ref()
+        self.lineage.choice.as_ref()
     }
 
     /// The backup that a restore takes unless another is named, or there is a [choice](Self::choice).
     pub fn current(&self) -> Option<&VolumeBackup> {
-        self.lineage.as_ref().map_or_else(|| self.newest(), |lineage| lineage.current.as_ref())
+        self.lineage.current.as_ref()
     }
 
     /// The newest backup of this claim itself, and not of an earlier one with its name.
@@ -197,7 +196,7 @@ pub struct VolumeBackup {
     pub consistency: String,
     /// The size of its files, if that is known.
     pub bytes: Option<u64>,
-    /// What masters of 0.3.0 do not say.
+    /// Set in responses, and absent where masters store a backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<BackupLineage>,
 }

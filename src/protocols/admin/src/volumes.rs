@@ -93,13 +93,6 @@ pub struct ImportPlace {
     pub node: String,
 }
 
-impl ImportPlace {
-    /// On this node.
-    pub fn new(node: String) -> Self {
-        Self { node }
-    }
-}
-
 /// The response to `PUT /barque/v1/volume-imports/NAMESPACE/CLAIM`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -108,13 +101,6 @@ pub struct ImportProgress {
     pub offset: u64,
     /// The files are verified and in place.
     pub is_done: bool,
-}
-
-impl ImportProgress {
-    /// As the node reports it.
-    pub fn new(offset: u64, is_done: bool) -> Self {
-        Self { offset, is_done }
-    }
 }
 
 /// The response to `POST /barque/v1/ceph/adoption`: the state before it.
