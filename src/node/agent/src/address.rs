@@ -7,13 +7,13 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use barque_node_client::options::Options;
 use barque_process::{files, tick};
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 use tracing::warn;
 
 use crate::node::{address_towards, own_address};
+use crate::options::Options;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// Holds the configured address once it has been seen on an interface. That

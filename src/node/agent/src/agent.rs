@@ -9,8 +9,7 @@ use std::time::Duration;
 use barque_api::world::World;
 use barque_api::{machine, names};
 use barque_node_client::masters::Masters;
-use barque_node_client::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
-use barque_node_client::{NodeConfig, renewal};
+use barque_node_client::renewal;
 use barque_settings::AgentError;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
@@ -32,6 +31,7 @@ use crate::fencing::Keeper;
 use crate::identity::{Identity, unless_copy};
 use crate::member::Member;
 use crate::node::{self, Machine, line_of};
+use crate::options::{DockerOptions, Options, RuntimeOptions, SimulatedOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
 use crate::pods::named_user;
@@ -59,21 +59,21 @@ impl Agent {
     /// # Errors
     /// When the agent cannot work at all: wrong options, no container engine,
     /// unreadable certificates, an address that is taken.
-    pub async fn serve(mut config: NodeConfig, shutdown: CancellationToken) -> Result<(), AgentError> {
-        config.check()?;
-        let data_dir = config.options.data_dir.clone();
+    pub async fn serve(mut options: Options, shutdown: CancellationToken) -> Result<(), AgentError> {
+        options.check()?;
+        let data_dir = options.data_dir.clone();
         std::fs::create_dir_all(&data_dir).map_err(AgentError::file("make", &data_dir))?;
         // Docker wants absolute paths.
-        config.options.data_dir = data_dir.canonicalize().map_err(AgentError::file("find", &data_dir))?;
+        options.data_dir = data_dir.canonicalize().map_err(AgentError::file("find", &data_dir))?;
         // Whatever ends the agent ends all of its tasks.
         let shutdown = shutdown.child_token();
         let _all = shutdown.clone().drop_guard();
-        let result = match config.options.runtime.clone() {
-            RuntimeOptions::Docker(docker) => follow_address(&config, &docker, &shutdown).await,
-            RuntimeOptions::Simulated(_) if config.provider_id.is_some() => {
+        let result = match options.runtime.clone() {
+            RuntimeOptions::Docker(docker) => follow_address(&options, &docker, &shutdown).await,
+            RuntimeOptions::Simulated(_) if options.provider_id.is_some() => {
                 Err(AgentError::Options { option: "providerID", problem: "requires the Docker runtime".to_owned() })
             }
-            RuntimeOptions::Simulated(simulated) => run_simulated(&config.options, simulated, &shutdown).await,
+            RuntimeOptions::Simulated(simulated) => run_simulated(&options, simulated, &shutdown).await,
         };
         shutdown.cancel();
         result
@@ -127,15 +127,15 @@ fn fence_after(options: &Options) -> Option<Duration> {
 
 /// Runs the agent, and restarts it when the node's address changes. Containers are adopted, as after any restart.
 async fn follow_address(
-    config: &NodeConfig,
+    options: &Options,
     docker: &DockerOptions,
     shutdown: &CancellationToken,
 ) -> Result<(), AgentError> {
-    let selector = Selector::new(&config.options);
+    let selector = Selector::new(options);
     let mut address = selector.initial().await;
     while !shutdown.is_cancelled() {
         let (restart, old) = (shutdown.child_token(), address.ip);
-        let mut running = Box::pin(run_docker(config, docker.clone(), old, &restart));
+        let mut running = Box::pin(run_docker(options, docker.clone(), old, &restart));
         address = tokio::select! {
             result = &mut running => return result,
             changed = selector.changed(address) => changed,
@@ -148,12 +148,11 @@ async fn follow_address(
 }
 
 async fn run_docker(
-    config: &NodeConfig,
+    options: &Options,
     docker: DockerOptions,
     address: IpAddr,
     shutdown: &CancellationToken,
 ) -> Result<(), AgentError> {
-    let options = &config.options;
     let masters = masters(options);
     // First: the lease of an agent that crashed is running out.
     let keeper = Keeper::start(options, Arc::clone(&masters), shutdown.clone())?;
@@ -186,7 +185,7 @@ async fn run_docker(
     let annotations = object.metadata.annotations.get_or_insert_default();
     annotations.insert(machine::ANNOTATION.to_owned(), identity.current.encode());
     annotations.extend(info.memory_limit.map(|has_cgroup| (machine::MEMORY_CGROUP.to_owned(), has_cgroup.to_string())));
-    object.spec.get_or_insert_default().provider_id.clone_from(&config.provider_id);
+    object.spec.get_or_insert_default().provider_id.clone_from(&options.provider_id);
     named_user::offer(&mut object);
     crate::pods::node_volumes::offer_backups(&mut object);
     crate::pods::compose::offer(&mut object);
@@ -216,7 +215,7 @@ async fn run_docker(
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
     let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
     runtime.manage_cgroups(options, &info).await?;
-    runtime.mount_namespaces(config.mount_namespaces);
+    runtime.mount_namespaces(options.mount_namespaces);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
     runtime.take_images_from(Arc::clone(&masters), options);
     runtime.encrypt_with(state.key());
@@ -224,7 +223,7 @@ async fn run_docker(
     runtime.start_devices(options)?;
     runtime.enforce_lease(Arc::clone(&keeper.fencing));
     let network = runtime.network(options, address);
-    masters.follow_peers(network.dead_peers());
+    masters.follow_peers(network.machine_lost());
     let as_runtime: Arc<dyn PodRuntime> = runtime.clone();
     tracing::info!(
         node = options.node_name,
@@ -389,21 +388,12 @@ pub async fn docker_host_address(socket: &str) -> Option<IpAddr> {
     engine::host_address(&client, &DockerOptions::default().network).await.map(IpAddr::V4)
 }
 
-/// Removes all containers of a cluster from the local Docker engine, and the
-/// host's rules for its Services.
-///
-/// # Errors
-/// When the engine cannot be reached or refuses.
-pub async fn remove_cluster_containers(cluster_id: &str) -> Result<(), AgentError> {
-    remove_cluster_containers_at(barque_node_client::options::DEFAULT_DOCKER_SOCKET, cluster_id).await
-}
-
 /// Removes all containers of a cluster from the engine at `socket`, and the
 /// host's rules for its Services.
 ///
 /// # Errors
 /// When the engine cannot be reached or refuses.
-pub async fn remove_cluster_containers_at(socket: &str, cluster_id: &str) -> Result<(), AgentError> {
+pub async fn remove_cluster_containers(socket: &str, cluster_id: &str) -> Result<(), AgentError> {
     if let Err(problem) = proxy::remove(cluster_id).await {
         // Where that is not possible there are none.
         tracing::debug!(problem, "cannot remove the Service rules");

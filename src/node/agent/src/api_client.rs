@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_network::services::Services;
-use barque_node_client::options::Tls;
+use barque_node_client::Tls;
 use parking_lot::Mutex;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method};

@@ -9,7 +9,6 @@ use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_mounts::FsGroup;
-use barque_node_client::options::Options;
 use barque_node_plugins::csi::{Error, Host, Manager, Request, Settings};
 use barque_settings::AgentError;
 use reqwest::Method;
@@ -18,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api_client::ApiClient;
 use crate::node::line_of;
+use crate::options::Options;
 use crate::outbox::Outbox;
 
 /// The default of [`Options::kubelet_dir`].

@@ -17,14 +17,12 @@ mod api_client;
 pub mod assignments;
 pub mod cgroups;
 mod checkpoint;
-mod compat;
 pub mod containers;
 mod csi;
 mod dial;
 pub mod docker;
 mod endpoints;
 pub mod engine;
-pub mod error;
 mod fencing;
 mod frozen;
 mod hash;
@@ -34,9 +32,11 @@ mod identity;
 mod incoming;
 mod logs;
 pub mod member;
+mod migrate;
 mod network;
 pub mod node;
 mod oom;
+pub mod options;
 pub mod outbox;
 pub mod pods;
 mod pressure;
@@ -60,9 +60,8 @@ mod threads;
 pub mod tokens;
 pub mod volumes;
 
-pub use agent::{
-    Agent, docker_available, docker_host_address, remove_cluster_containers, remove_cluster_containers_at,
-};
+pub use agent::{Agent, docker_available, docker_host_address, remove_cluster_containers};
 pub use engine::namespaces::pods_with_mounted_namespaces;
 pub use identity::is_copy;
 pub use network::{foreign_listeners, stored_topology};
+pub use options::Options;

@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use barque_node_client::Tls;
 use barque_node_client::allowed_masters::AllowedMasters;
 use barque_node_client::masters::Masters;
-use barque_node_client::options::Tls;
 use barque_node_client::probes::MasterProbes;
 use barque_proto::v1::agent_streams_server::{AgentStreams, AgentStreamsServer};
 use barque_proto::v1::agent_user_exec_server::{AgentUserExec, AgentUserExecServer};

@@ -558,9 +558,9 @@ impl Inner {
 #[cfg(test)]
 mod tests {
     use barque_api::world::World;
-    use barque_node_client::options::SimulatedOptions;
 
     use super::*;
+    use crate::options::SimulatedOptions;
     use crate::simulated::SimulatedRuntime;
 
     /// Longest wait for an answer.

@@ -15,8 +15,8 @@ use barque_api::node_volumes;
 use barque_api::quantity::Quantity as Amount;
 use barque_eviction::signals::Signal;
 use barque_network::addresses::DIAL_OUT;
-use barque_node_client::options::Options;
 
+use crate::options::Options;
 use crate::quantity;
 use crate::volumes::node_volumes::directory;
 

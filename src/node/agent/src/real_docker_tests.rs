@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::ConfigMap;
 use barque_api::world::World;
-use barque_node_client::options::{DEFAULT_DOCKER_SOCKET, DockerOptions};
 use barque_proto::v1::{
     AgentEvent, ExecInput, ExecStart, LogsRequest, PortInput, PortStart, StatusReceipt, exec_input, exec_output,
     port_input,
@@ -24,6 +23,7 @@ use crate::containers::Containers;
 use crate::docker::create::Site;
 use crate::docker::engine::{self, Engine};
 use crate::docker::{DockerRuntime, labels};
+use crate::options::{DEFAULT_DOCKER_SOCKET, DockerOptions};
 use crate::outbox::Outbox;
 use crate::pods::env::Runtime;
 use crate::pods::model::{Desired, ephemeral};
@@ -253,7 +253,7 @@ impl Drop for Bench {
         let cluster = self.cluster.clone();
         let removal = std::thread::spawn(move || {
             let runtime = tokio::runtime::Runtime::new()?;
-            runtime.block_on(remove_cluster_containers(&cluster)).map_err(std::io::Error::other)
+            runtime.block_on(remove_cluster_containers(DEFAULT_DOCKER_SOCKET, &cluster)).map_err(std::io::Error::other)
         });
         if !matches!(removal.join(), Ok(Ok(()))) {
             eprintln!("containers of cluster {} may be left", self.cluster);

@@ -14,7 +14,6 @@ use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::typed::Encode;
 use barque_api::world::World;
-use barque_node_client::options::SimulatedOptions;
 use barque_proto::v1::{LogsRequest, NodeUsage, ObjectRef, PodStatusUpdate, PodUsage};
 use bollard::models::ImageConfig;
 use bytes::Bytes;
@@ -24,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::assignments::PodChange;
+use crate::options::SimulatedOptions;
 use crate::outbox::Outbox;
 use crate::pods::backoff::CRASH;
 use crate::pods::decide::{Action, Decision, already_terminal, decide};

@@ -1,6 +1,6 @@
 //! A certificate authority for tests.
 
-use barque_node_client::options::Tls;
+use barque_node_client::Tls;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 /// An authority, a master's certificate, and an agent's in files.

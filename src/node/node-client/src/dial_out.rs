@@ -25,9 +25,8 @@ use tonic::{Code, Status};
 use tracing::{debug, warn};
 
 use crate::masters::Masters;
-use crate::options::Tls;
-use crate::tls;
 use crate::tunnel::{self, CHUNK_BYTES};
+use crate::{Tls, tls};
 
 /// How often the list of masters is read.
 const MEMBERSHIP_PERIOD: Duration = Duration::from_secs(2);

@@ -2,22 +2,21 @@
 //! and the connections that the sessions share.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use barque_network::dead_peers::DeadPeers;
 use barque_process::files;
 use barque_settings::AgentError;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
 use crate::allowed_masters::AllowedMasters;
-use crate::options::Tls;
 use crate::prompt::Prompt;
-use crate::{tls, tunnel};
+use crate::{Tls, tls, tunnel};
 
 /// Addresses remembered; clusters have three or five masters.
 const MAX_KNOWN: usize = 32;
@@ -30,6 +29,9 @@ pub const SAVED_MASTERS: &str = "masters.json";
 /// Connects, at the latest when something is sent, to a master's address.
 pub type Dial = Arc<dyn Fn(&str) -> Result<Channel, AgentError> + Send + Sync>;
 
+/// Completes when the machine with an address stops answering probes.
+type MachineLost = Box<dyn Fn(IpAddr) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+
 /// See the module.
 pub struct Masters {
     dial: Dial,
@@ -40,7 +42,7 @@ pub struct Masters {
     inner: Mutex<Inner>,
     memory: Option<Memory>,
     opening: Semaphore,
-    dead_peers: OnceLock<watch::Receiver<Arc<DeadPeers>>>,
+    machine_lost: OnceLock<MachineLost>,
     /// Which masters may use the agent's port.
     pub allowed: Arc<AllowedMasters>,
     /// Their requests to check the certificate now.
@@ -99,7 +101,7 @@ impl Masters {
             configured,
             inner: Mutex::new(inner),
             memory: None,
-            dead_peers: OnceLock::new(),
+            machine_lost: OnceLock::new(),
             opening: Semaphore::new(MAX_OPENING),
             allowed: Arc::default(),
             prompt: Prompt::default(),
@@ -119,18 +121,17 @@ impl Masters {
     }
 
     /// Lets sessions notice that a master's machine has died, if it is also a node.
-    pub fn follow_peers(&self, dead: watch::Receiver<Arc<DeadPeers>>) {
-        let _ = self.dead_peers.set(dead);
+    pub fn follow_peers<F>(&self, machine_lost: impl Fn(IpAddr) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let _ = self.machine_lost.set(Box::new(move |address| Box::pin(machine_lost(address))));
     }
 
     /// Completes when the machine at an address stops answering probes.
     pub async fn machine_lost(&self, address: &str) {
-        if let (Some(mut dead), Ok(address)) = (self.dead_peers.get().cloned(), address.parse::<SocketAddr>()) {
-            // Only a change counts: a master may be reachable while its tunnel is not.
-            let _ = dead.wait_for(|dead| !dead.has_address(address.ip())).await;
-            if dead.wait_for(|dead| dead.has_address(address.ip())).await.is_ok() {
-                return;
-            }
+        if let (Some(machine_lost), Ok(address)) = (self.machine_lost.get(), address.parse::<SocketAddr>()) {
+            return machine_lost(address.ip()).await;
         }
         std::future::pending::<()>().await;
     }
@@ -260,9 +261,9 @@ impl Masters {
 }
 
 /// The masters that an agent last heard of, or else the configured ones.
-pub fn last_known(options: &crate::Options) -> Vec<String> {
-    let kept = Memory::open(options.data_dir.join(SAVED_MASTERS)).kept.into_inner();
-    if kept.is_empty() { options.masters.clone() } else { kept }
+pub fn last_known(data_dir: &Path, configured: &[String]) -> Vec<String> {
+    let kept = Memory::open(data_dir.join(SAVED_MASTERS)).kept.into_inner();
+    if kept.is_empty() { configured.to_vec() } else { kept }
 }
 
 impl Memory {

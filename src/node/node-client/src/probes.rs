@@ -47,7 +47,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::options::Tls;
+    use crate::Tls;
 
     #[tokio::test]
     async fn only_known_masters_are_probed_and_only_for_masters() {

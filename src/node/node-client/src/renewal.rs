@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Response;
 use tracing::{info, warn};
 
+use crate::Tls;
 use crate::masters::Masters;
-use crate::options::Tls;
 
 /// How long a master may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);

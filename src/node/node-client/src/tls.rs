@@ -1,18 +1,42 @@
 //! Certificates from files, for sessions.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use barque_pki::handshake::Verifier;
 use barque_settings::AgentError;
+use serde::{Deserialize, Serialize};
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
-
-use crate::options::Tls;
 
 /// Time to reach a master that is alive.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// HTTP/2 window of one stream, in bytes: an assignment must not stall.
 const STREAM_WINDOW: u32 = 1 << 20;
+
+/// Certificates as PEM files; read again for every new connection.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct Tls {
+    /// The cluster's certificate authority.
+    pub ca: PathBuf,
+    /// The agent's certificate, with client and server use.
+    pub cert: PathBuf,
+    /// Its key.
+    pub key: PathBuf,
+    /// Name that every master's certificate carries.
+    pub server_name: String,
+}
+
+impl Default for Tls {
+    fn default() -> Self {
+        Self {
+            ca: PathBuf::from("/etc/barque/ca.crt"),
+            cert: PathBuf::from("/etc/barque/agent.crt"),
+            key: PathBuf::from("/etc/barque/agent.key"),
+            server_name: "barque-master".to_owned(),
+        }
+    }
+}
 
 /// As [`pem`], with the file named in the error.
 pub fn read(path: &Path) -> Result<Vec<u8>, AgentError> {

@@ -15,8 +15,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::Status;
 use tonic::transport::{Channel, Uri};
 
-use crate::options::Tls;
-use crate::tls;
+use crate::{Tls, tls};
 
 /// The most that one message to a master carries.
 pub(crate) const CHUNK_BYTES: usize = 16 << 10;

@@ -24,7 +24,7 @@ pub struct FencingOptions {
 
 impl Default for FencingOptions {
     fn default() -> Self {
-        Self { watchdog: Watchdog::Softdog, lease_seconds: 20, watchdog_timeout_seconds: None }
+        Self { watchdog: Watchdog::Softdog, lease_seconds: 10, watchdog_timeout_seconds: None }
     }
 }
 

@@ -17,54 +17,54 @@ use crate::options::{FencingOptions, Watchdog};
 const RECORD: &str = "agent/watchdog-test";
 /// How much later than its timeout a device may fire. Hardware counts in coarse ticks.
 const TOLERANCE: Duration = Duration::from_secs(1);
+/// The timeout that the agent asks for, in seconds. A device may round it.
+pub(crate) const TIMEOUT_SECONDS: u32 = 3;
+/// What agents up to 0.6.0 may have asked for, and proven their device with.
+const FORMER_TIMEOUT_SECONDS: u32 = 5;
 
-/// What a node asks of its watchdog, besides its options.
+/// What a node asks of its watchdog, besides its options: an unproven device is unusable.
 #[derive(Debug, Clone)]
 pub struct Policy {
-    /// The timeout that the agent asks for, in seconds. A device may round it.
-    pub(crate) timeout_seconds: u32,
-    requires_proof: bool,
     pub(crate) record: PathBuf,
 }
 
 impl Policy {
-    /// A timeout of 5 s. An unproven device is relied on.
-    pub fn lenient(data_dir: &Path) -> Self {
-        Self { timeout_seconds: 5, requires_proof: false, record: data_dir.join(RECORD) }
+    /// The policy of the agent with this data directory, which holds the proof.
+    pub fn new(data_dir: &Path) -> Self {
+        Self { record: data_dir.join(RECORD) }
     }
 
-    /// A timeout of 3 s. An unproven device is unusable.
-    pub fn strict(data_dir: &Path) -> Self {
-        Self { timeout_seconds: 3, requires_proof: true, record: data_dir.join(RECORD) }
-    }
-
-    /// As [`crate::check`], and fails with the [doubt](Self::doubt) if a proof is required.
+    /// As [`crate::check`], and fails with the [doubt](Self::doubt).
     pub fn check(&self, options: &FencingOptions, directory: &Directory) -> Result<String, Unusable> {
         let usable = device::check(options, directory)?;
-        if self.requires_proof { self.doubt(options).map_or(Ok(usable), Err) } else { Ok(usable) }
+        self.doubt(options).map_or(Ok(usable), Err)
     }
 
     /// Why the device is unproven. `None` if it is proven, or needs no proof.
     pub fn doubt(&self, options: &FencingOptions) -> Option<Unusable> {
-        let Watchdog::Path(path) = &options.watchdog else { return None };
-        if !needs_proof(path) {
-            return None;
-        }
-        let record = fs::read(&self.record).ok().and_then(|text| serde_json::from_slice::<Record>(&text).ok());
-        let doubt = judge(record.as_ref(), &self.subject(options, path), &boot_id()).err()?;
-        Some(Unusable::Path { path: path.clone(), problem: format!("is unproven: {doubt}") })
+        let (path, record) = self.test_of(options)?;
+        let subject = Subject::of(options, path, timeout_seconds(record.as_ref()));
+        let doubt = judge(record.as_ref(), &subject, &boot_id()).err()?;
+        Some(Unusable::Path { path: path.to_owned(), problem: format!("is unproven: {doubt}") })
     }
 
-    pub(crate) fn subject(&self, options: &FencingOptions, path: &Path) -> Subject {
-        let (stated, attributes) = (options.watchdog_timeout_seconds, device::describe(path));
-        Subject {
-            machine: machine(),
-            path: path.to_owned(),
-            timeout_seconds: stated.unwrap_or(self.timeout_seconds),
-            configured_seconds: stated.and(attributes.as_ref()).map(|it| it.timeout_seconds),
-            identity: attributes.map(|it| it.identity),
-        }
+    /// The timeout to ask the device for, in seconds.
+    pub(crate) fn timeout_seconds(&self, options: &FencingOptions) -> u32 {
+        timeout_seconds(self.test_of(options).and_then(|(_, record)| record).as_ref())
     }
+
+    /// The device and the record of the last test. `None` if the device needs no proof.
+    fn test_of<'a>(&self, options: &'a FencingOptions) -> Option<(&'a Path, Option<Record>)> {
+        let Watchdog::Path(path) = &options.watchdog else { return None };
+        let read = || serde_json::from_slice::<Record>(&fs::read(&self.record).ok()?).ok();
+        needs_proof(path).then(|| (path.as_path(), read()))
+    }
+}
+
+/// A proof holds for one timeout, so a device keeps the former one until it is tested again.
+fn timeout_seconds(record: Option<&Record>) -> u32 {
+    let is_former = record.is_some_and(|record| record.subject.timeout_seconds == FORMER_TIMEOUT_SECONDS);
+    if is_former { FORMER_TIMEOUT_SECONDS } else { TIMEOUT_SECONDS }
 }
 
 /// Softdog is the kernel's own, and a FIFO is an emulation that the operator vouches for.
@@ -85,6 +85,20 @@ pub(crate) struct Subject {
     timeout_seconds: u32,
     /// The timeout that someone else has set, if sysfs shows it.
     configured_seconds: Option<u32>,
+}
+
+impl Subject {
+    /// The device at `path`, if the agent asks it for `asked_seconds`.
+    pub(crate) fn of(options: &FencingOptions, path: &Path, asked_seconds: u32) -> Self {
+        let (stated, attributes) = (options.watchdog_timeout_seconds, device::describe(path));
+        Self {
+            machine: machine(),
+            path: path.to_owned(),
+            timeout_seconds: stated.unwrap_or(asked_seconds),
+            configured_seconds: stated.and(attributes.as_ref()).map(|it| it.timeout_seconds),
+            identity: attributes.map(|it| it.identity),
+        }
+    }
 }
 
 /// The last note of a test. It stays only if the machine went down, or the test failed.
@@ -194,14 +208,29 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (fifo, directory) = (root.path().join("fifo"), Directory::at(root.path().to_owned()));
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let (strict, lenient) = (Policy::strict(root.path()), Policy::lenient(root.path()));
+        let policy = Policy::new(root.path());
         let [emulated, null] = [fifo, PathBuf::from("/dev/null")].map(|path| FencingOptions {
             watchdog: Watchdog::Path(path),
             watchdog_timeout_seconds: Some(5),
             ..FencingOptions::default()
         });
-        assert!(strict.check(&emulated, &directory).is_ok());
-        assert!(strict.check(&null, &directory).unwrap_err().to_string().starts_with("/dev/null is unproven"));
-        assert!(lenient.check(&null, &directory).is_ok() && lenient.doubt(&null).is_some());
+        assert!(policy.check(&emulated, &directory).is_ok());
+        assert!(policy.check(&null, &directory).unwrap_err().to_string().starts_with("/dev/null is unproven"));
+    }
+
+    #[test]
+    fn a_device_is_used_with_the_timeout_that_it_was_proven_with() {
+        let root = tempfile::tempdir().unwrap();
+        let (policy, path) = (Policy::new(root.path()), root.path().join("dog"));
+        fs::create_dir(root.path().join("agent")).unwrap();
+        let options = FencingOptions { watchdog: Watchdog::Path(path.clone()), ..FencingOptions::default() };
+        assert_eq!(policy.timeout_seconds(&options), 3);
+        for (tested, asked, is_proven) in [(3, 3, true), (5, 5, true), (60, 3, false)] {
+            let (subject, timeout) = (Subject::of(&options, &path, tested), Duration::from_secs(tested.into()));
+            let proof = Record { subject, timeout, survived: timeout, ..record(0) };
+            fs::write(&policy.record, serde_json::to_vec(&proof).unwrap()).unwrap();
+            assert_eq!((policy.timeout_seconds(&options), policy.doubt(&options).is_none()), (asked, is_proven));
+            assert_eq!(policy.timeout_seconds(&FencingOptions::default()), 3, "softdog");
+        }
     }
 }

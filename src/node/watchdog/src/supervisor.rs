@@ -41,16 +41,9 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// The options apply from the next arming on: a device that runs is adopted as it is.
-    pub fn new(directory: Directory, options: FencingOptions) -> Self {
-        // A lenient policy arms without reading a proof.
-        let policy = Policy::lenient(directory.path());
+    /// Options and policy apply from the next arming on: a device that runs is adopted as it is.
+    pub fn new(directory: Directory, options: FencingOptions, policy: Policy) -> Self {
         Self { directory, options, policy, child: None, retry_at: Duration::ZERO }
-    }
-
-    /// Replaces the [lenient](Policy::lenient) policy. Like the options, it applies from the next arming on.
-    pub fn with_policy(self, policy: Policy) -> Self {
-        Self { policy, ..self }
     }
 
     /// Works towards a command; call it several times a second. Only arming can take long.
@@ -81,7 +74,8 @@ impl Supervisor {
                 return Ok(Status::Pending);
             }
             self.policy.check(&self.options, &self.directory)?;
-            self.directory.set_device(&device::prepare(&self.options, self.policy.timeout_seconds)?)?;
+            let device = device::prepare(&self.options, self.policy.timeout_seconds(&self.options))?;
+            self.directory.set_device(&device)?;
         }
         self.directory.set_command(Command::PingUntil(deadline))?;
         if may_start {
@@ -145,7 +139,7 @@ impl Supervisor {
 /// The agent must have stopped, and its containers must be gone.
 pub fn disarm(data_dir: &Path) -> Result<(), Error> {
     let directory = Directory::of(data_dir);
-    let mut supervisor = Supervisor::new(directory.clone(), FencingOptions::default());
+    let mut supervisor = Supervisor::new(directory.clone(), FencingOptions::default(), Policy::new(data_dir));
     let until = now() + TIMEOUT;
     while supervisor.step(Command::Disarm)? != Status::Disarmed {
         if now() >= until {

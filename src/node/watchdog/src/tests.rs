@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::device::Device;
-use crate::{Command, Directory, Error, FencingOptions, Status, Supervisor, Watchdog, hold, now, pause};
+use crate::{Command, Directory, Error, FencingOptions, Policy, Status, Supervisor, Watchdog, hold, now, pause};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 const HOUR: Duration = Duration::from_hours(1);
@@ -25,7 +25,11 @@ impl Fixture {
         directory.set_command(command).unwrap();
         // So it can adopt a holder, but never starts one on a device of its own.
         let options = FencingOptions { watchdog: Watchdog::Off, ..FencingOptions::default() };
-        Self { supervisor: Supervisor::new(directory.clone(), options), directory, _root: root }
+        Self {
+            supervisor: Supervisor::new(directory.clone(), options, Policy::new(root.path())),
+            directory,
+            _root: root,
+        }
     }
 
     fn written(&self) -> String {

@@ -14,7 +14,7 @@ use nix::libc;
 
 use crate::holder::{MAGIC_CLOSE, PING};
 use crate::options::FencingOptions;
-use crate::proof::{Policy, Record, boot_id};
+use crate::proof::{Policy, Record, Subject, TIMEOUT_SECONDS, boot_id};
 use crate::{Error, device, now, pause};
 
 const NOTE_PERIOD: Duration = Duration::from_millis(100);
@@ -35,8 +35,8 @@ pub enum Survived {
 /// Starts the device and stops pinging it. **Returns only if the machine was not reset.**
 /// An earlier proof is replaced.
 pub fn test_reset(options: &FencingOptions, policy: &Policy, interrupted: &AtomicBool) -> Result<Survived, Error> {
-    let device = device::prepare(options, policy.timeout_seconds)?;
-    let subject = policy.subject(options, &device.path);
+    let device = device::prepare(options, TIMEOUT_SECONDS)?;
+    let subject = Subject::of(options, &device.path, TIMEOUT_SECONDS);
     let mut record = Record { subject, boot_id: boot_id(), timeout: device.timeout, ..Record::default() };
     let path = &policy.record;
     nix::unistd::sync();

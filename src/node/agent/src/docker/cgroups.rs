@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use barque_node_client::options::{DockerOptions, Options};
 use barque_settings::AgentError;
 use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum};
 use tokio::sync::Notify;
@@ -16,6 +15,7 @@ use super::dockerd::Dockerd;
 use crate::cgroups::{Driver, Group, Hierarchy, PodCgroup, Qos, Resources, Tree};
 use crate::node::line_of;
 use crate::oom::OomLog;
+use crate::options::{DockerOptions, Options};
 use crate::pods::model::{Desired, Limits, stable_hash};
 use crate::pods::qos;
 use crate::quantity;

@@ -12,7 +12,6 @@ use std::path::Path;
 
 use barque_api::compose::INIT;
 use barque_api::k8s_openapi::api::core::v1::Container;
-use barque_node_client::options::DockerOptions;
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig};
 
 pub use self::mounts::bind_file;
@@ -23,6 +22,7 @@ pub use self::sandbox::sandbox;
 use crate::engine::labels;
 pub use crate::engine::{CPU_PERIOD, Site};
 pub use crate::hosts::hostname;
+use crate::options::DockerOptions;
 use crate::pods::compose::annotation;
 use crate::pods::env::{ConfigError, Environment, secret_variables};
 use crate::pods::expand::expand;

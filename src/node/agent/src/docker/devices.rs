@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use barque_node_client::options::Options;
 use barque_node_plugins::devices::{Error, Grant, Manager, Request, Settings};
 use barque_settings::AgentError;
 use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBindOptions};
@@ -14,6 +13,7 @@ use super::DockerRuntime;
 use super::create::{self, bind_file};
 use crate::member::Member;
 use crate::node::line_of;
+use crate::options::Options;
 use crate::pods::model::{Desired, Kind};
 use crate::{csi, quantity, volumes};
 

@@ -52,7 +52,6 @@ use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use barque_network::services::Services;
 use barque_node_client::allowed_masters::AllowedMasters;
-use barque_node_client::options::Options;
 use barque_proto::v1::{ExecStart, LogsRequest, NodeUsage, PortStart};
 use barque_settings::AgentError;
 use bollard::query_parameters::EventsOptionsBuilder;
@@ -73,6 +72,7 @@ use crate::csi::{self, AgentHost};
 pub use crate::engine::labels;
 use crate::engine::{Engine, Site, message, registry};
 use crate::network::Network;
+use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::pods::decide::already_terminal;
 use crate::pods::env::Runtime;
@@ -681,11 +681,11 @@ mod tests {
     use std::sync::atomic::AtomicU32;
 
     use barque_api::world::World;
-    use barque_node_client::options::DockerOptions;
     use serde_json::json;
     use tokio_util::sync::DropGuard;
 
     use super::*;
+    use crate::options::DockerOptions;
     use crate::pods::testing::desired;
 
     /// Longest wait for anything.

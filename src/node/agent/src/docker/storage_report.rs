@@ -9,7 +9,6 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::volume_properties::{AUTOMOUNT, Client, MountReport, NodeStorage, is_system_path};
 use barque_mounts::Mount;
-use barque_node_client::options::Options;
 use barque_node_plugins::csi::{Manager, Mounted};
 use barque_process::inherited::has_program;
 use parking_lot::Mutex;
@@ -21,6 +20,7 @@ use super::DockerRuntime;
 use super::stalls::{self, Stalls};
 use crate::api_client::ApiClient;
 use crate::member::Member;
+use crate::options::Options;
 use crate::threads::aside;
 use crate::volumes::host_paths::{self, share_of};
 

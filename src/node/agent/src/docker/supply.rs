@@ -12,7 +12,6 @@ use barque_images::keyring::{Credentials, PullSecret};
 use barque_images::shipped::Name;
 use barque_images::{Cluster, Details, Error, Fetched, Reference};
 use barque_node_client::masters::Masters;
-use barque_node_client::options::Options;
 use barque_process::errors;
 use barque_proto::v1::SupplyRequest;
 use barque_proto::v1::image_supply_client::ImageSupplyClient;
@@ -24,6 +23,7 @@ use tonic::{Code, Status};
 
 use super::{DockerRuntime, room};
 use crate::engine::Engine;
+use crate::options::Options;
 
 /// For a master's response and each of its messages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

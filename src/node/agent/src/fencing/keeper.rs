@@ -8,7 +8,6 @@ use std::time::Duration;
 use barque_api::world::World;
 use barque_faults::Bug;
 use barque_node_client::masters::Masters;
-use barque_node_client::options::Options;
 use barque_proto::v1::{LeaseRequest, ObjectRef};
 use barque_settings::AgentError;
 use barque_watchdog::{Directory, FencingOptions, Status, Supervisor, Watchdog, now};
@@ -22,6 +21,7 @@ use super::Fencing;
 use super::lease::{Lease, Response, State, Terms};
 use super::renewal::{self, Failure, Link};
 use crate::node::line_of;
+use crate::options::Options;
 
 const TICK: Duration = Duration::from_millis(100);
 /// Between two renewals, or a quarter of the lease if that is less.
@@ -59,9 +59,12 @@ impl Keeper {
         let text = std::fs::read(directory.path().join(STATE_FILE)).unwrap_or_default();
         let saved = serde_json::from_slice::<Saved>(&text).ok().filter(|saved| saved.boot_id == boot_id);
         let (length, lost_state) = (options.fencing.lease(), saved.is_none() && directory.is_engaged());
+        let policy = options.watchdog_policy();
         let fencing = Arc::new(match &saved {
             Some(saved) => {
-                let lease = Lease::restore(length, saved.state.clone(), saved.options == options.fencing);
+                // The earlier agent may have armed a device that this one does not rely on.
+                let keeps_terms = saved.options == options.fencing && policy.doubt(&options.fencing).is_none();
+                let lease = Lease::restore(length, saved.state.clone(), keeps_terms);
                 Fencing::new(lease, saved.cluster_id.clone())
             }
             None => {
@@ -76,8 +79,7 @@ impl Keeper {
             masters,
             node: options.node_name.clone(),
             options: options.fencing.clone(),
-            supervisor: Supervisor::new(directory.clone(), options.fencing.clone())
-                .with_policy(options.watchdog_policy()),
+            supervisor: Supervisor::new(directory.clone(), options.fencing.clone(), policy),
             directory,
             boot_id,
             saved,

@@ -171,8 +171,9 @@ impl Lease {
         }
     }
 
-    /// Continues an earlier agent's lease. New options apply only after its wait has been withdrawn.
-    pub fn restore(length: Duration, mut state: State, same_options: bool) -> Self {
+    /// Continues an earlier agent's lease. Unless this one `keeps_terms`, its wait is withdrawn, and
+    /// new options apply only after that.
+    pub fn restore(length: Duration, mut state: State, keeps_terms: bool) -> Self {
         // A grant may have let Pods start after the state was saved.
         if state.terms.wait.is_none() || matches!(state.phase, Phase::Timed(_)) {
             for (uid, pod) in &mut state.pods {
@@ -180,7 +181,7 @@ impl Lease {
             }
         }
         let mut lease = Self { state, ..Self::new(length, 0, false) };
-        if !same_options {
+        if !keeps_terms {
             lease.give_up_watchdog();
         }
         lease

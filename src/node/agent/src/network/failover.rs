@@ -1,13 +1,14 @@
 //! Keeps requests away from endpoints that cannot serve them: those of dead peers,
 //! and Pods of this node that are about to be stopped.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::discovery::v1::EndpointConditions;
-use barque_network::dead_peers::{DeadPeers, PeerMonitor};
+use barque_network::dead_peers::PeerMonitor;
 use barque_network::services::Services;
-use tokio::sync::watch;
+use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::Network;
@@ -17,9 +18,20 @@ use crate::pods::model::Desired;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Network {
-    /// The peers that do not answer, from now on.
-    pub fn dead_peers(&self) -> watch::Receiver<Arc<DeadPeers>> {
-        self.dead.subscribe()
+    /// Makes futures that complete when the peer with an address stops answering.
+    pub fn machine_lost(&self) -> impl Fn(IpAddr) -> BoxFuture<'static, ()> + Send + Sync + use<> {
+        let dead = self.dead.subscribe();
+        move |address| {
+            let mut dead = dead.clone();
+            Box::pin(async move {
+                // Only a change counts: a master may be reachable while its tunnel is not.
+                let _ = dead.wait_for(|dead| !dead.has_address(address)).await;
+                let is_network_gone = dead.wait_for(|dead| dead.has_address(address)).await.is_err();
+                if is_network_gone {
+                    std::future::pending::<()>().await;
+                }
+            })
+        }
     }
 
     pub(super) fn publish_dead(&self, monitor: &PeerMonitor) {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use barque_eviction::signals::{Observation, Signal};
 use barque_kubelet_formats::procfs::memory_bytes;
-use barque_node_client::options::Options;
 use nix::sys::statvfs::statvfs;
 
 use crate::cgroups::Group;
 use crate::node::line_of;
+use crate::options::Options;
 
 pub struct Sensors {
     node_dir: PathBuf,

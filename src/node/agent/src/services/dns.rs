@@ -11,7 +11,6 @@ use barque_api::world::World;
 use barque_network::dns::process::{self, Supervisor};
 use barque_network::dns::{Records, Sockets, Upstreams, Zone};
 use barque_network::services::Services;
-use barque_node_client::options::Options;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -19,6 +18,7 @@ use tracing::warn;
 
 use super::names;
 use crate::hash::stable_hash;
+use crate::options::Options;
 
 /// The DNS process's directory, below the agent's.
 const DIRECTORY: &str = "dns";

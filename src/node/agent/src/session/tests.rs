@@ -9,7 +9,6 @@ use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes::FINALIZER;
 use barque_node_client::masters::MAX_OPENING;
-use barque_node_client::options::Options;
 use barque_proto::v1::sessions_server::{Sessions, SessionsServer};
 use barque_proto::v1::{
     AssignedObject, Assignment, HeartbeatReply, LeaseRequest, LeaseResponse, LogsRequest, NodeUsage, ObjectRef,
@@ -25,6 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::*;
 use crate::assignments::{Assignments, PodChange};
 use crate::node;
+use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::runtime::{LogStream, PodRuntime, Update};
 use crate::state::StateFile;

@@ -265,11 +265,11 @@ fn capabilities(names: &Option<Vec<String>>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use barque_node_client::options::DockerOptions;
     use serde_json::{Value, json};
 
     use super::*;
     use crate::docker::create::tests::{body, site};
+    use crate::options::DockerOptions;
     use crate::pods::testing::desired;
 
     fn context(own: &Value) -> Context {

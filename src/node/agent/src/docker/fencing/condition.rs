@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_node_client::options::Options;
 use barque_watchdog::{Directory, FencingOptions, Policy, Watchdog};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -15,6 +14,7 @@ use crate::docker::DockerRuntime;
 use crate::fencing::lease::Lease;
 use crate::fencing::{Fencing, Keeper};
 use crate::member::Member;
+use crate::options::Options;
 
 /// Between two checks of a watchdog that is unusable, while no Pod needs it.
 const RECHECK: Duration = Duration::from_mins(5);
@@ -78,7 +78,7 @@ async fn report(fencing: &Fencing, options: &FencingOptions, policy: &Policy, di
 fn condition(usable: &Result<String, String>, doubt: Option<&String>, is_off: bool) -> NodeCondition {
     let (status, reason, message) = match (usable, doubt) {
         (Ok(message), None) => ("True", "WatchdogUsable", message),
-        (Ok(_), Some(doubt)) => ("True", "WatchdogUnproven", doubt),
+        (Ok(_), Some(doubt)) => ("False", "WatchdogUnproven", doubt),
         (Err(message), _) if is_off => ("False", "WatchdogOff", message),
         (Err(message), Some(doubt)) if message == doubt => ("False", "WatchdogUnproven", message),
         (Err(message), _) => ("False", "WatchdogUnusable", message),
@@ -97,10 +97,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unproven_device_is_reported_whether_or_not_the_node_relies_on_it() {
+    fn an_unproven_device_is_unavailable_even_while_it_is_armed() {
         let doubt = "unproven".to_owned();
         for (usable, status, reason) in [
-            (Ok("usable".to_owned()), "True", "WatchdogUnproven"),
+            (Ok("usable".to_owned()), "False", "WatchdogUnproven"),
             (Err(doubt.clone()), "False", "WatchdogUnproven"),
             (Err("busy".to_owned()), "False", "WatchdogUnusable"),
         ] {

@@ -1,8 +1,8 @@
-//! What an agent can be told, in one documented, deserializable place.
+//! An agent's configuration file.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use barque_api::quantity::Quantity;
 use barque_api::sysctls::namespace;
@@ -10,20 +10,19 @@ use barque_eviction::images::ImageGcOptions;
 use barque_eviction::shutdown::ShutdownOptions;
 use barque_eviction::thresholds::EvictionOptions;
 use barque_images::ImageOptions;
+use barque_input::{Problem, from_value};
 use barque_network::addresses::can_be_external;
 use barque_network::external::ExternalTraffic;
-use barque_settings::generations::Feature;
-use barque_settings::{AgentError, Defaults, UpgradesConfig};
+use barque_node_client::Tls;
+use barque_settings::{AgentError, ConfigError, LogConfig, Source, UpgradesConfig, check_provider_id};
 use barque_watchdog::{FencingOptions, Policy};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The default of [`Options::sessions_per_connection`].
 pub const SESSIONS_PER_CONNECTION: u16 = 100;
 
-/// The default of `fencing.leaseSeconds` from [`Defaults::V4`] on.
-const SHORT_LEASE_SECONDS: u32 = 10;
-
-/// Options of one agent process. Field names are the names in a file.
+/// An agent's configuration (`barque agent --config FILE`). Field names are the names in a file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Options {
@@ -99,9 +98,6 @@ pub struct Options {
     /// The lease and the watchdog for Pods that opt in to automatic failover.
     #[serde(skip_serializing_if = "is_default")]
     pub fencing: FencingOptions,
-    /// The generation of default settings, recorded when the node joined.
-    #[serde(skip_serializing_if = "Defaults::is_implied")]
-    pub defaults: Defaults,
     /// Whether `barque cluster upgrade` may act on this agent.
     #[serde(skip_serializing_if = "is_default")]
     pub upgrades: UpgradesConfig,
@@ -110,6 +106,14 @@ pub struct Options {
     pub sessions_per_connection: usize,
     /// Seconds between two questions whether the certificate is due.
     pub certificate_check_seconds: u64,
+    /// Log output.
+    pub log: LogConfig,
+    /// Whether new Pods do without a sandbox container where the engine allows it (RFD 0028).
+    #[serde(skip_serializing_if = "Clone::clone")]
+    pub mount_namespaces: bool,
+    /// The Node's `spec.providerID`, by which a cloud's CSI driver finds the machine.
+    #[serde(rename = "providerID", skip_serializing_if = "Option::is_none")]
+    pub provider_id: Option<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -146,35 +150,12 @@ impl Default for Options {
             shutdown: ShutdownOptions::default(),
             fence_after_seconds: None,
             fencing: FencingOptions::default(),
-            defaults: Defaults::default(),
             upgrades: UpgradesConfig::default(),
             sessions_per_connection: SESSIONS_PER_CONNECTION.into(),
             certificate_check_seconds: 300,
-        }
-    }
-}
-
-/// Certificates as PEM files; read again for every new connection.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct Tls {
-    /// The cluster's certificate authority.
-    pub ca: PathBuf,
-    /// The agent's certificate, with client and server use.
-    pub cert: PathBuf,
-    /// Its key.
-    pub key: PathBuf,
-    /// Name that every master's certificate carries.
-    pub server_name: String,
-}
-
-impl Default for Tls {
-    fn default() -> Self {
-        Self {
-            ca: PathBuf::from("/etc/barque/ca.crt"),
-            cert: PathBuf::from("/etc/barque/agent.crt"),
-            key: PathBuf::from("/etc/barque/agent.key"),
-            server_name: "barque-master".to_owned(),
+            log: LogConfig::default(),
+            mount_namespaces: true,
+            provider_id: None,
         }
     }
 }
@@ -256,7 +237,7 @@ impl Default for DockerOptions {
 /// The kubelet's directory, into which tools install profiles.
 const SECCOMP_PROFILE_ROOT: &str = "/var/lib/kubelet/seccomp";
 
-fn is_default_profile_root(path: &std::path::Path) -> bool {
+fn is_default_profile_root(path: &Path) -> bool {
     path.as_os_str() == SECCOMP_PROFILE_ROOT
 }
 
@@ -323,31 +304,39 @@ impl Default for SimulatedOptions {
 }
 
 impl Options {
-    /// These options for a new node of a cluster with that generation, which also resets `fencing`.
-    /// Generations that change nothing on a node are not recorded, because older agents reject the option.
-    pub fn with_defaults(mut self, cluster: Defaults) -> Self {
-        self.defaults = if Feature::StrictFencing.is_default_in(cluster) { cluster } else { Defaults::default() };
-        self.fencing = self.default_fencing();
-        self
+    /// Reads a file, without validating the result.
+    pub fn read(path: &Path) -> Result<Self, ConfigError> {
+        Self::load(Source::read(path, &[])?, |_| Ok(()))
     }
 
-    /// What `fencing` is in this generation, as far as a file leaves it out.
-    pub fn default_fencing(&self) -> FencingOptions {
-        let first = FencingOptions::default();
-        if Feature::StrictFencing.is_default_in(self.defaults) {
-            FencingOptions { lease_seconds: SHORT_LEASE_SECONDS, ..first }
-        } else {
-            first
-        }
+    /// Deserializes a file and lets `finish` adjust and validate it.
+    pub fn load(source: Source, finish: impl Fn(&mut Self) -> Result<(), ConfigError>) -> Result<Self, ConfigError> {
+        source.abbreviating("runtime", &["docker", "simulated"]).parse_with(|document| {
+            let mut options = Self::parse(document)?;
+            for master in &mut options.masters {
+                if let Some(address) = master.strip_prefix("https://") {
+                    *master = address.trim_end_matches('/').into();
+                }
+            }
+            finish(&mut options)?;
+            Ok(options)
+        })
     }
 
-    /// What this generation asks of the watchdog.
+    /// Reads the document of a file.
+    pub fn parse(mut document: Value) -> Result<Self, Problem> {
+        crate::migrate::options(&mut document);
+        from_value(document)
+    }
+
+    /// The document of a file.
+    pub fn document(&self) -> Value {
+        serde_json::to_value(self).expect("options are plain data")
+    }
+
+    /// What the node asks of its watchdog.
     pub fn watchdog_policy(&self) -> Policy {
-        if Feature::StrictFencing.is_default_in(self.defaults) {
-            Policy::strict(&self.data_dir)
-        } else {
-            Policy::lenient(&self.data_dir)
-        }
+        Policy::new(&self.data_dir)
     }
 
     /// Finds contradictions before anything is started.
@@ -421,12 +410,14 @@ impl Options {
                 return bad("runtime.simulated", "cpu, memory and ephemeralStorage must be quantities");
             }
         }
-        Ok(())
+        check_provider_id(self.provider_id.as_deref())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -444,6 +435,32 @@ mod tests {
         let with = |pattern| Options { runtime: RuntimeOptions::Docker(docker(pattern)), ..options.clone() };
         with("net.core.*").check().expect("valid");
         assert!(with("vm.swappiness").check().is_err());
+    }
+
+    #[test]
+    fn the_defaults_are_the_same_whichever_release_wrote_the_file() {
+        for document in [json!({}), json!({"defaults": 1}), json!({"defaults": 4, "fencing": {"watchdog": "softdog"}})]
+        {
+            let options = Options::parse(document).unwrap();
+            assert_eq!((options.fencing.lease_seconds, options.mount_namespaces), (10, true));
+            assert_eq!(options, Options::default());
+        }
+    }
+
+    #[test]
+    fn options_that_are_set_survive_a_round_trip() {
+        let document = json!({"fencing": {"leaseSeconds": 20}, "mountNamespaces": false, "providerID": "p"});
+        let options = Options::parse(document).unwrap();
+        assert_eq!((options.fencing.lease_seconds, options.mount_namespaces), (20, false));
+        assert_eq!(options.provider_id.as_deref(), Some("p"));
+        assert_eq!(Options::parse(options.document()).unwrap(), options);
+    }
+
+    /// Keeps out a duplicate key in the files of operators who append one.
+    #[test]
+    fn a_new_file_leaves_out_what_operators_append() {
+        let document = Options::default().document();
+        assert_eq!((document.get("fencing"), document.get("mountNamespaces")), (None, None));
     }
 
     #[test]

@@ -1,1 +1,0 @@
-//! Why an agent stops by itself.
