@@ -21,15 +21,12 @@ pub struct History {
     pub since: i64,
     /// The cluster is a copy, and its original has this `s3://BUCKET/PREFIX`, which is empty without a bucket.
     pub copy_of: Option<String>,
-    /// It backed volumes up before this record existed, and so keeps the defaults of that time.
-    pub has_early_backups: bool,
 }
 
 impl History {
     /// As it is stored, or else as it would be.
     pub fn of(snapshot: &Snapshot) -> Result<Self, DecodeError> {
-        let has_early_backups = snapshot.count(registry::VOLUME_BACKUPS.resource) > 0;
-        Ok(TABLE.get(snapshot, NAME)?.unwrap_or(Self { has_early_backups, ..Self::default() }))
+        Ok(TABLE.get(snapshot, NAME)?.unwrap_or_default())
     }
 
     /// Whether the snapshot has the record.

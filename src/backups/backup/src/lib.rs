@@ -2,7 +2,7 @@
 //! the CA, keys and settings under it, and the client of S3-compatible storage.
 //!
 //! The objects themselves are encoded by `barque_raft_model::backup`. When backups are taken
-//! is decided in `barque-server`.
+//! is decided in `barque-cluster-backups`.
 
 mod bundle;
 mod format;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use barque_backup::Bundle;
-use barque_config::MasterConfig;
+use barque_config::ServerConfig;
 use barque_config::cluster_settings::file_options;
 use barque_master_core::access;
 use barque_pki::certificates::authority_key;
@@ -36,7 +36,7 @@ const OWN_FILES: [&str; 3] =
     ["auth.authorization.configFile", "auth.serviceAccounts.verificationKeys", "scheduler.configFile"];
 
 /// Reads the files anew, because rotations change them while the master runs.
-pub fn collect(config: &MasterConfig) -> Result<Bundle, FileError> {
+pub fn collect(config: &ServerConfig) -> Result<Bundle, FileError> {
     let read = |path: Option<&Path>| path.map(files::read_text).transpose();
     let front_proxy_ca = config.front_proxy.as_ref().map(|front| front.ca.as_path());
     let settings = portable(config.document());

@@ -2,7 +2,6 @@
 
 mod basis;
 mod bundle;
-mod compat;
 mod directory;
 mod error;
 pub mod failures;

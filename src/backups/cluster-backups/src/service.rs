@@ -7,7 +7,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_api::{Reason, StatusError};
 use barque_backup::{BackupName, Bucket, History, Stored};
-use barque_config::{BackupConfig, MasterConfig};
+use barque_config::{BackupConfig, ServerConfig};
 use barque_process::errors::chain;
 use barque_process::files::FileError;
 use barque_raft::RaftStore;
@@ -57,7 +57,7 @@ pub struct Backups {
 
 impl Backups {
     /// Its work will run on the current runtime.
-    pub fn for_master(store: RaftStore, config: &MasterConfig, world: World) -> Arc<Self> {
+    pub fn new(store: RaftStore, config: &ServerConfig, world: World) -> Arc<Self> {
         let options = config.backups();
         let default = || config.data_dir.join(BackupConfig::DEFAULT_DIRECTORY);
         let directory = Directory {

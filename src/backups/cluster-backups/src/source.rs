@@ -5,8 +5,7 @@ use std::sync::Arc;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::{World, format_time};
 use barque_backup::{RecoveryKey, Sealer, stored_keys};
-use barque_config::MasterConfig;
-use barque_config::generations::Feature;
+use barque_config::ServerConfig;
 use barque_raft::RaftStore;
 use barque_raft_model::backup::{Header, Pieces};
 use barque_raft_model::vault::Vault;
@@ -27,20 +26,17 @@ pub struct Prepared {
 /// What a master makes backups of.
 pub struct Source {
     pub store: RaftStore,
-    pub config: Arc<MasterConfig>,
+    pub config: Arc<ServerConfig>,
     pub world: World,
 }
 
 impl Source {
-    /// The recovery key, which a new cluster creates by itself if it encrypts its data. Its encryption
+    /// The recovery key, which a cluster creates by itself if it encrypts its data. Its encryption
     /// keys then open the backups too, so a key that nobody has exported takes nothing away.
     pub async fn key(&self) -> Result<Option<RecoveryKey>, StoreError> {
         self.store.read_barrier(BARRIER_TIMEOUT).await?;
         let stored = stored_keys::current(&self.store.view().snapshot())?;
-        if stored.is_some()
-            || !Feature::RecoveryKey.is_default_in(self.config.defaults)
-            || self.config.storage.encryption_keys.is_none()
-        {
+        if stored.is_some() || self.config.storage.encryption_keys.is_none() {
             return Ok(stored);
         }
         // A cluster that refuses writes still needs backups.

@@ -9,7 +9,6 @@ use barque_admin::routes::TransferLeader;
 use barque_process::run::Run;
 use tokio::time::Instant;
 
-use super::choice::Choice;
 use super::place::{Injection, Place};
 use super::report::name;
 use super::victims::{Master, Means};
@@ -36,7 +35,7 @@ impl Injector {
     ///
     /// # Errors
     /// When that is not possible.
-    pub async fn begin(&self, entry: &Remote, named: Choice, victims: &[Master]) -> Result<Instant, DrillError> {
+    pub async fn begin(&self, entry: &Remote, named: Fault, victims: &[Master]) -> Result<Instant, DrillError> {
         if let Some(injection) = Injection::of(named) {
             self.place.begin(injection, victims).await
         } else if named.means() == Means::Command {
@@ -53,7 +52,7 @@ impl Injector {
     ///
     /// # Errors
     /// When that is not possible.
-    pub async fn end(&self, named: Choice, victims: &[Master]) -> Result<(), DrillError> {
+    pub async fn end(&self, named: Fault, victims: &[Master]) -> Result<(), DrillError> {
         if let Some(injection) = Injection::of(named) {
             self.place.end(injection, victims).await
         } else if named.means() == Means::Command {
@@ -65,19 +64,19 @@ impl Injector {
 }
 
 /// Refuses faults and options that do not go together.
-pub fn check(args: &DrillArgs, chosen: &[Choice]) -> Result<(), DrillError> {
-    let commanded = chosen.contains(&Choice::Whole(Fault::CommandLeader));
+pub fn check(args: &DrillArgs) -> Result<(), DrillError> {
+    let commanded = args.faults.contains(&Fault::CommandLeader);
     if commanded != (args.inject.is_some() && args.heal.is_some()) {
         return Err(DrillError::Fault(
             "the fault command-leader needs --inject and --heal, which nothing else uses".to_owned(),
         ));
     }
-    chosen.iter().try_for_each(|fault| check_partial(args, *fault))
+    args.faults.iter().try_for_each(|fault| check_partial(args, *fault))
 }
 
 /// Refuses a partial fault where it cannot be injected, or not be healed.
-fn check_partial(args: &DrillArgs, fault: Choice) -> Result<(), DrillError> {
-    let why = if matches!(fault, Choice::Partial(_)) && args.docker.is_some() {
+fn check_partial(args: &DrillArgs, fault: Fault) -> Result<(), DrillError> {
+    let why = if fault.is_partial() && args.docker.is_some() {
         "cannot be injected with --docker: leave that out to inject it by hand"
     } else if fault.means().hits_docker() && (args.stateful.is_some() || args.stateful_dir.is_some()) {
         "cannot be used with a stateful writer: fencing may reset its machine"

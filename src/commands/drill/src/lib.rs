@@ -7,7 +7,6 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "use barque_process::{outln, errln}, which never panic")]
 
 mod application;
-mod choice;
 mod endpoint;
 mod faults;
 mod impact;
@@ -36,8 +35,6 @@ use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
 use barque_chaos::history::{register, revisions, watches};
 use barque_chaos::observer::{Endpoint, Load, revision};
 use barque_process::{errln, out, outln};
-use choice::Choice;
-pub use choice::ExtendedDrillArgs;
 use clap::{Args, ValueEnum};
 use endpoint::MasterEndpoint;
 use faults::Injector;
@@ -99,6 +96,32 @@ pub enum Fault {
     PowerOffFollower,
     /// All machines in the leader's zone lose power.
     PowerOffZone,
+    /// The leader loses its cluster port, and keeps its clients.
+    NoPeersLeader,
+    /// A follower loses its cluster port, and keeps its clients.
+    NoPeersFollower,
+    /// Cut the link between the leader and a follower.
+    CutLinkLeader,
+    /// Cut the link between two followers.
+    CutLinkFollowers,
+    /// A follower receives nothing from the leader.
+    OneWayLeader,
+    /// Partition and reconnect a follower's machine repeatedly, for at least 30 s.
+    FlapFollower,
+    /// Stop Docker on the leader's machine.
+    StopDocker,
+    /// Pause Docker on the leader's machine.
+    PauseDocker,
+    /// Drop calls to the leader's cluster port; its own calls pass.
+    BlockInboundLeader,
+    /// Drop calls to a follower's cluster port; its own calls pass.
+    BlockInboundFollower,
+    /// Drop the leader's calls to the cluster port; calls to it pass.
+    BlockOutboundLeader,
+    /// Drop a follower's calls to the cluster port; calls to it pass.
+    BlockOutboundFollower,
+    /// Limit each master's uplink to 10 Mbit/s, and write large objects.
+    LowBandwidth,
 }
 
 /// Options of `barque drill`.
@@ -241,7 +264,6 @@ pub enum DrillError {
 /// A drill whose cluster is healthy, and that has changed nothing yet.
 pub struct Drill {
     args: DrillArgs,
-    faults: Vec<Choice>,
     entry: Remote,
     members: Vec<Master>,
 }
@@ -251,9 +273,7 @@ impl Drill {
     ///
     /// # Errors
     /// When the drill cannot be done.
-    pub async fn connect(extended: ExtendedDrillArgs) -> Result<Self, DrillError> {
-        let ExtendedDrillArgs { base: args, faults } = extended;
-        let faults: Vec<Choice> = args.faults.iter().copied().map(Choice::Whole).chain(faults).collect();
+    pub async fn connect(args: DrillArgs) -> Result<Self, DrillError> {
         let entry = Remote::open(&args.remote)?;
         if let Some(path) = &args.html {
             // Fails before the first fault, and leaves an earlier report as it is.
@@ -261,8 +281,8 @@ impl Drill {
             opened.map_err(|source| DrillError::Page { path: path.clone(), source })?;
         }
         let cluster = Cluster::settled(&entry, START_DEADLINE).await?;
-        faults::check(&args, &faults)?;
-        Ok(Self { args, faults, entry, members: cluster.members })
+        faults::check(&args)?;
+        Ok(Self { args, entry, members: cluster.members })
     }
 
     /// Its options.
@@ -277,7 +297,7 @@ impl Drill {
 
     /// The faults that its [`Place`] will be asked for.
     pub fn injections(&self) -> Vec<Injection> {
-        self.faults.iter().copied().filter_map(Injection::of).collect()
+        self.args.faults.iter().copied().filter_map(Injection::of).collect()
     }
 
     /// Runs all rounds and prints the report. The caller chooses `place` by `--dir` and `--docker`.
@@ -285,7 +305,7 @@ impl Drill {
     /// # Errors
     /// When it cannot be done, and when the cluster failed it.
     pub async fn run(self, place: Box<dyn Place>) -> Result<(), DrillError> {
-        let Self { args, faults, entry, members } = self;
+        let Self { args, entry, members } = self;
         let injector = Injector::new(&args, place);
         let masters: Vec<Arc<dyn Endpoint>> = members
             .iter()
@@ -299,7 +319,7 @@ impl Drill {
         let namespace = format!("barque-drill-{:08x}", rand::random::<u32>());
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         let created = entry.json(Method::POST, "/api/v1/namespaces", Some(&object)).await?;
-        let outcome = rounds(&args, &faults, &entry, masters, &namespace, &injector, revision(&created)).await;
+        let outcome = rounds(&args, &entry, masters, &namespace, &injector, revision(&created)).await;
         let path = format!("/api/v1/namespaces/{namespace}");
         // On a new connection: after an aborted round the old one may lead to a machine that lost power.
         let entry = Remote::open(&args.remote).unwrap_or(entry);
@@ -325,7 +345,6 @@ impl Drill {
 /// All rounds, and what came of them.
 async fn rounds(
     args: &DrillArgs,
-    faults: &[Choice],
     entry: &Remote,
     masters: Vec<Arc<dyn Endpoint>>,
     namespace: &str,
@@ -366,7 +385,7 @@ async fn rounds(
         stateful: stateful.as_ref(),
     };
     let (mut rounds, mut disturbed_pods, mut violations) = (Vec::new(), Vec::new(), Vec::new());
-    for (fault, number) in faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
+    for (fault, number) in args.faults.iter().flat_map(|fault| (1..=args.rounds).map(|number| (*fault, number))) {
         let (round, hit, found) = runner.run(fault, number).await?;
         violations.extend(found.iter().map(|violation| format!("{} {number}: {violation}", report::name(fault))));
         if !args.json {

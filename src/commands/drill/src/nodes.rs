@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use barque_api::validation::Fields as _;
 use serde_json::Value;
 
-use super::choice::Choice;
+use super::Fault;
 use super::victims::{Master, Target};
 
 /// A ready node.
@@ -39,7 +39,7 @@ pub fn ready(list: &Value) -> Vec<Node> {
 }
 
 /// The nodes on the victims' machines, or in their zone if the fault takes that.
-pub async fn hit(nodes: &[Node], fault: Choice, victims: &[Master]) -> Vec<Node> {
+pub async fn hit(nodes: &[Node], fault: Fault, victims: &[Master]) -> Vec<Node> {
     let mut addresses = Vec::new();
     for victim in victims {
         let resolved = tokio::net::lookup_host(victim.url.trim_start_matches("https://")).await;

@@ -1,12 +1,9 @@
 //! The boundary between a drill and whatever can hit its masters.
 
-use barque_chaos::Fault;
 use tokio::time::Instant;
 
-use super::DrillError;
-use super::choice::Choice;
-use super::report;
 use super::victims::{Master, Means, Target};
+use super::{DrillError, Fault, report};
 
 /// Where the masters run. A drill has one fault at a time.
 #[async_trait::async_trait]
@@ -21,17 +18,17 @@ pub trait Place: Send + Sync {
 /// A value of `--faults` that needs a [`Place`]: all but `transfer` and `command-leader`.
 #[derive(Debug, Clone, Copy)]
 pub struct Injection {
-    choice: Choice,
-    fault: Fault,
+    choice: Fault,
+    fault: barque_chaos::Fault,
 }
 
 impl Injection {
-    pub(super) fn of(choice: Choice) -> Option<Self> {
+    pub(super) fn of(choice: Fault) -> Option<Self> {
         if let Means::Inject(fault) = choice.means() { Some(Self { choice, fault }) } else { None }
     }
 
     /// What is done to the victims.
-    pub fn fault(self) -> Fault {
+    pub fn fault(self) -> barque_chaos::Fault {
         self.fault
     }
 
@@ -42,7 +39,7 @@ impl Injection {
 
     /// Whether the victims' machines half work during it.
     pub fn is_partial(self) -> bool {
-        matches!(self.choice, Choice::Partial(_))
+        self.choice.is_partial()
     }
 
     /// Whether it also hits the nodes in the victims' zone.

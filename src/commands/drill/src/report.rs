@@ -8,11 +8,10 @@ use barque_chaos::history::{Operation, Outcome, Violation, gaps};
 use clap::ValueEnum;
 use serde::Serialize;
 
-use super::DrillError;
-use super::choice::Choice;
 use super::impact::{Impact, Route};
 use super::steady::Steady;
 use super::traffic::TIMEOUT;
+use super::{DrillError, Fault};
 
 /// Violations shown; the JSON has them all.
 const SHOWN: usize = 10;
@@ -21,7 +20,7 @@ const SHOWN: usize = 10;
 #[derive(Debug)]
 pub struct Round {
     /// What was done.
-    pub fault: Choice,
+    pub fault: Fault,
     /// How often that makes.
     pub number: u16,
     /// To whom.
@@ -135,7 +134,7 @@ fn gap(sample: impl Iterator<Item = Option<u64>>) -> Option<Gap> {
 }
 
 /// A name as on the command line.
-pub fn name(fault: Choice) -> String {
+pub fn name(fault: Fault) -> String {
     fault.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
@@ -216,7 +215,7 @@ impl Report {
     }
 
     fn lines(&self) -> Vec<Line> {
-        let mut faults: Vec<Choice> = self.rounds.iter().map(|round| round.fault).collect();
+        let mut faults: Vec<Fault> = self.rounds.iter().map(|round| round.fault).collect();
         faults.dedup();
         faults
             .into_iter()

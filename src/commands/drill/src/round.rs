@@ -12,7 +12,6 @@ use barque_process::errln;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::Application;
-use super::choice::Choice;
 use super::faults::Injector;
 use super::impact::Impact;
 use super::links::{self, Probes};
@@ -21,7 +20,7 @@ use super::recording::Recording;
 use super::report::Round;
 use super::stateful::Stateful;
 use super::victims::{Cluster, Means, Target};
-use super::{DrillArgs, DrillError, ROUND_DEADLINE};
+use super::{DrillArgs, DrillError, Fault, ROUND_DEADLINE};
 
 /// Between two looks at what a fault did.
 const LOOK_PAUSE: Duration = Duration::from_millis(5);
@@ -47,7 +46,7 @@ pub struct Runner<'a> {
 impl Runner<'_> {
     /// Runs a round, and waits until all masters are back. Also returns the nodes at the victims' place,
     /// and the violations that the round itself found.
-    pub async fn run(&self, fault: Choice, number: u16) -> Result<(Round, Vec<Node>, Vec<String>), DrillError> {
+    pub async fn run(&self, fault: Fault, number: u16) -> Result<(Round, Vec<Node>, Vec<String>), DrillError> {
         let (load, means) = (self.load, fault.means());
         let cluster = unless_interrupted(self.prepare(fault)).await?;
         let victims = cluster.victims(fault)?;
@@ -100,7 +99,7 @@ impl Runner<'_> {
             recording.set_lost(&[]);
         }
         let watch_gap = load.delivery_after(hit).await;
-        if let Choice::Partial(_) = fault {
+        if fault.is_partial() {
             let after = unless_interrupted(Cluster::tolerating(self.entry, cluster.tolerates, ROUND_DEADLINE)).await?;
             violations.extend(links::needless_election(means, cluster.term, after.term));
         }
@@ -128,7 +127,7 @@ impl Runner<'_> {
         Ok((round, nodes, violations))
     }
 
-    async fn prepare(&self, fault: Choice) -> Result<Cluster, DrillError> {
+    async fn prepare(&self, fault: Fault) -> Result<Cluster, DrillError> {
         if let Some(application) = &self.application {
             application.rebalance(self.entry).await?;
             if fault.means() == Means::POWER_OFF
@@ -151,7 +150,7 @@ impl Runner<'_> {
     }
 
     /// Transfers leadership to a node's machine or zone, so that the fault hits that node too.
-    async fn lead_from(&self, node: &Node, fault: Choice) -> Result<(), DrillError> {
+    async fn lead_from(&self, node: &Node, fault: Fault) -> Result<(), DrillError> {
         let cluster = Cluster::settled(self.entry, ROUND_DEADLINE).await?;
         for master in cluster.members.iter().filter(|member| member.voter && member.serves()) {
             if nodes::hit(std::slice::from_ref(node), fault, std::slice::from_ref(master)).await.is_empty() {
@@ -210,7 +209,7 @@ struct Observed {
     detected: Option<u64>,
 }
 
-async fn observe(fault: Choice, load: &Arc<Load>, at: u64, hit: u64, term: u64, lasts: Duration) -> Observed {
+async fn observe(fault: Fault, load: &Arc<Load>, at: u64, hit: u64, term: u64, lasts: Duration) -> Observed {
     let writing = async {
         loop {
             if let Some(gap) = gaps::after(&load.operations_since(at), gaps::Of::Writes, hit) {

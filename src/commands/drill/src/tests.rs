@@ -1,7 +1,6 @@
 use clap::FromArgMatches as _;
 use serde_json::{Value, json};
 
-use super::choice::Partial;
 use super::impact::{Impact, Route, Sample};
 use super::report::Round;
 use super::*;
@@ -19,7 +18,7 @@ fn cluster(zones: &[&str]) -> Cluster {
 }
 
 fn names(cluster: &Cluster, fault: Fault) -> Result<Vec<String>, String> {
-    let victims = cluster.victims(Choice::Whole(fault)).map_err(|error| error.to_string())?;
+    let victims = cluster.victims(fault).map_err(|error| error.to_string())?;
     Ok(victims.into_iter().map(|victim| victim.name).collect())
 }
 
@@ -41,8 +40,8 @@ fn faults_hit_whom_they_say_and_never_a_majority() {
 
 #[test]
 fn a_link_has_two_ends_and_costs_one_voter() {
-    let ends = |zones: &[&str], fault| cluster(zones).victims(Choice::Partial(fault));
-    for (fault, first) in [(Partial::CutLinkFollowers, "follower"), (Partial::OneWayLeader, "leader")] {
+    let ends = |zones: &[&str], fault| cluster(zones).victims(fault);
+    for (fault, first) in [(Fault::CutLinkFollowers, "follower"), (Fault::OneWayLeader, "leader")] {
         let found = ends(&["a", "b", "c"], fault).unwrap();
         assert_eq!(found.iter().map(|end| end.role.as_str()).collect::<Vec<_>>(), [first, "follower"]);
         assert_ne!(found[0].name, found[1].name);
@@ -52,43 +51,42 @@ fn a_link_has_two_ends_and_costs_one_voter() {
 
 #[test]
 fn a_firewall_costs_one_voter_and_low_bandwidth_none() {
-    let hit = |zones: &[&str], fault| cluster(zones).victims(Choice::Partial(fault));
+    let hit = |zones: &[&str], fault| cluster(zones).victims(fault);
     for (fault, role) in [
-        (Partial::BlockInboundLeader, "leader"),
-        (Partial::BlockInboundFollower, "follower"),
-        (Partial::BlockOutboundLeader, "leader"),
-        (Partial::BlockOutboundFollower, "follower"),
+        (Fault::BlockInboundLeader, "leader"),
+        (Fault::BlockInboundFollower, "follower"),
+        (Fault::BlockOutboundLeader, "leader"),
+        (Fault::BlockOutboundFollower, "follower"),
     ] {
         let found = hit(&["a", "b", "c"], fault).unwrap();
         assert_eq!(found.iter().map(|victim| victim.role.as_str()).collect::<Vec<_>>(), [role]);
-        assert_eq!(Choice::Partial(fault).replaces_leader(), role == "leader");
+        assert_eq!(fault.replaces_leader(), role == "leader");
         assert!(hit(&["a", "b"], fault).unwrap_err().to_string().contains("no quorum"));
     }
-    assert_eq!(hit(&["a", "b", "c"], Partial::LowBandwidth).unwrap().len(), 3);
+    assert_eq!(hit(&["a", "b", "c"], Fault::LowBandwidth).unwrap().len(), 3);
 }
 
 #[test]
 fn partial_faults_are_chosen_like_others_and_refused_where_they_cannot_work() {
     let parse = |line: &str| {
-        let matches =
-            ExtendedDrillArgs::augment_args(clap::Command::new("drill")).try_get_matches_from(line.split(' '));
-        ExtendedDrillArgs::from_arg_matches(&matches.unwrap()).unwrap()
+        let matches = DrillArgs::augment_args(clap::Command::new("drill")).try_get_matches_from(line.split(' '));
+        DrillArgs::from_arg_matches(&matches.unwrap()).unwrap()
     };
-    assert_eq!(parse("drill").faults, [Fault::KillLeader, Fault::PauseLeader, Fault::Transfer].map(Choice::Whole));
+    assert_eq!(parse("drill").faults, [Fault::KillLeader, Fault::PauseLeader, Fault::Transfer]);
     let args = parse("drill --faults stop-docker,transfer --stateful nfs");
-    assert_eq!(args.faults, [Choice::Partial(Partial::StopDocker), Choice::Whole(Fault::Transfer)]);
-    let refusal = faults::check(&args.base, &args.faults).unwrap_err().to_string();
+    assert_eq!(args.faults, [Fault::StopDocker, Fault::Transfer]);
+    let refusal = faults::check(&args).unwrap_err().to_string();
     assert!(refusal.starts_with("the fault stop-docker cannot be used with a stateful writer"), "{refusal}");
 }
 
 #[test]
 fn only_a_transfer_and_a_command_need_no_place() {
     let without: Vec<_> =
-        Choice::value_variants().iter().copied().filter(|fault| Injection::of(*fault).is_none()).collect();
-    assert_eq!(without, [Fault::Transfer, Fault::CommandLeader].map(Choice::Whole));
-    let zone = Injection::of(Choice::Whole(Fault::CutZone)).unwrap();
+        Fault::value_variants().iter().copied().filter(|fault| Injection::of(*fault).is_none()).collect();
+    assert_eq!(without, [Fault::Transfer, Fault::CommandLeader]);
+    let zone = Injection::of(Fault::CutZone).unwrap();
     assert!(zone.hits_zone() && zone.drops_packets() && !zone.is_partial());
-    let docker = Injection::of(Choice::Partial(Partial::StopDocker)).unwrap();
+    let docker = Injection::of(Fault::StopDocker).unwrap();
     assert!(docker.hits_docker() && docker.is_partial() && !docker.hits_zone());
 }
 
@@ -110,7 +108,7 @@ fn a_cluster_that_is_not_whole_gets_no_drill() {
 #[test]
 fn the_report_counts_what_failed() {
     let round = |number, write_gap| Round {
-        fault: Choice::Whole(Fault::KillLeader),
+        fault: Fault::KillLeader,
         number,
         victims: vec!["m0".to_owned()],
         write_gap,
@@ -135,7 +133,7 @@ fn the_report_counts_what_failed() {
 fn the_report_shows_the_stateful_writer_only_if_there_was_one() {
     let report = |append_gap: Option<u64>| {
         let round = Round {
-            fault: Choice::Whole(Fault::PowerOffLeader),
+            fault: Fault::PowerOffLeader,
             number: 1,
             victims: Vec::new(),
             write_gap: Some(1),
@@ -182,7 +180,7 @@ fn a_lasting_outage_fails_the_drill_and_text_from_the_cluster_is_escaped() {
     let markup = || "<script>".to_owned();
     let samples = vec![Sample { route: Route::Ingress, sent: 1_000_000_000, failure: Some(markup()) }];
     let round = Round {
-        fault: Choice::Whole(Fault::PowerOffLeader),
+        fault: Fault::PowerOffLeader,
         number: 1,
         victims: vec![markup()],
         write_gap: Some(1),

@@ -15,7 +15,6 @@ use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::choice::{Choice, Partial};
 use super::{DrillError, Fault};
 
 /// A master as the cluster describes it.
@@ -127,7 +126,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When there is nobody, or the cluster would not survive it.
-    pub fn victims(&self, fault: Choice) -> Result<Vec<Master>, DrillError> {
+    pub fn victims(&self, fault: Fault) -> Result<Vec<Master>, DrillError> {
         let leads = |member: &&Master| Some(&member.name) == self.leader.as_ref();
         let leader =
             self.members.iter().find(leads).ok_or_else(|| DrillError::Unfit("there is no leader".to_owned()))?;
@@ -219,52 +218,6 @@ impl Means {
     }
 }
 
-impl Choice {
-    /// What is done.
-    pub fn means(self) -> Means {
-        match self {
-            Self::Whole(fault) => fault.means(),
-            Self::Partial(fault) => Means::Inject(match fault {
-                Partial::NoPeersLeader | Partial::NoPeersFollower => NoPeers,
-                Partial::CutLinkLeader | Partial::CutLinkFollowers => CutLink,
-                Partial::OneWayLeader => OneWay,
-                Partial::FlapFollower => Flap,
-                Partial::StopDocker => Terminate(Docker),
-                Partial::PauseDocker => Hang(Docker),
-                Partial::BlockInboundLeader | Partial::BlockInboundFollower => BlockInboundCalls,
-                Partial::BlockOutboundLeader | Partial::BlockOutboundFollower => BlockOutboundCalls,
-                Partial::LowBandwidth => LowBandwidth,
-            }),
-        }
-    }
-
-    /// Whether somebody else must lead afterwards. A leader that has lost one link may stay.
-    pub fn replaces_leader(self) -> bool {
-        match self {
-            Self::Whole(fault) => fault.replaces_leader(),
-            Self::Partial(fault) => {
-                matches!(fault, Partial::NoPeersLeader | Partial::BlockInboundLeader | Partial::BlockOutboundLeader)
-            }
-        }
-    }
-
-    /// To whom. The other end of a link is a follower.
-    pub fn target(self) -> Target {
-        match self {
-            Self::Whole(fault) => fault.target(),
-            Self::Partial(
-                Partial::NoPeersFollower
-                | Partial::CutLinkFollowers
-                | Partial::FlapFollower
-                | Partial::BlockInboundFollower
-                | Partial::BlockOutboundFollower,
-            ) => Target::Follower,
-            Self::Partial(Partial::LowBandwidth) => Target::All,
-            Self::Partial(_) => Target::Leader,
-        }
-    }
-}
-
 impl Fault {
     /// What is done.
     pub fn means(self) -> Means {
@@ -277,22 +230,48 @@ impl Fault {
             Self::StopLeader => Means::Inject(Terminate(Barque)),
             Self::Transfer => Means::Transfer,
             Self::CommandLeader => Means::Command,
+            Self::NoPeersLeader | Self::NoPeersFollower => Means::Inject(NoPeers),
+            Self::CutLinkLeader | Self::CutLinkFollowers => Means::Inject(CutLink),
+            Self::OneWayLeader => Means::Inject(OneWay),
+            Self::FlapFollower => Means::FLAP,
+            Self::StopDocker => Means::Inject(Terminate(Docker)),
+            Self::PauseDocker => Means::Inject(Hang(Docker)),
+            Self::BlockInboundLeader | Self::BlockInboundFollower => Means::Inject(BlockInboundCalls),
+            Self::BlockOutboundLeader | Self::BlockOutboundFollower => Means::Inject(BlockOutboundCalls),
+            Self::LowBandwidth => Means::LOW_BANDWIDTH,
         }
     }
 
-    /// Whether somebody else must lead afterwards.
+    /// Whether the victims' machines half work during it.
+    pub fn is_partial(self) -> bool {
+        let means = self.means();
+        matches!(means, Means::Inject(NoPeers | CutLink | OneWay | Flap | LowBandwidth))
+            || means.hits_docker()
+            || means.blocks_calls()
+    }
+
+    /// Whether somebody else must lead afterwards. A leader that has lost one link may stay.
     pub fn replaces_leader(self) -> bool {
+        if self.is_partial() {
+            return matches!(self, Self::NoPeersLeader | Self::BlockInboundLeader | Self::BlockOutboundLeader);
+        }
         self.target() != Target::Follower && !matches!(self.means(), Means::Inject(Throttle(_)) | Means::Command)
     }
 
-    /// To whom.
+    /// To whom. The other end of a link is a follower.
     pub fn target(self) -> Target {
         match self {
             Self::KillFollower
             | Self::PauseFollower
             | Self::CutFollower
             | Self::SlowFollower
-            | Self::PowerOffFollower => Target::Follower,
+            | Self::PowerOffFollower
+            | Self::NoPeersFollower
+            | Self::CutLinkFollowers
+            | Self::FlapFollower
+            | Self::BlockInboundFollower
+            | Self::BlockOutboundFollower => Target::Follower,
+            Self::LowBandwidth => Target::All,
             Self::KillZone | Self::PauseZone | Self::CutZone | Self::SlowZone | Self::PowerOffZone => Target::Zone,
             _ => Target::Leader,
         }

@@ -289,7 +289,7 @@ mod tests {
             return barque_prerequisites::missing(&format!("test hosts with data disks ({error})"));
         }
         let hosts = vec![HostSpec { name: "a".to_owned(), zone: String::new(), docker: false }];
-        let bed = Bed::start_with_data_disks(BedOptions { hosts, ..BedOptions::default() }, false).unwrap();
+        let bed = Bed::start(BedOptions { hosts, data_disks: true, ..BedOptions::default() }).unwrap();
         let path = |name: &str| bed.host("a").unwrap().path("/var/lib/barque").join(name);
         let write = |name: &str| std::fs::write(path(name), vec![1_u8; 1 << 20]);
         write("kept").unwrap();

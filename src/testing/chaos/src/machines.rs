@@ -66,7 +66,7 @@ pub trait Machines {
     }
 
     /// Begins or ends [`Fault::HungDisk`], [`Fault::FullDisk`] or [`Fault::ReadOnlyDisk`].
-    /// Test hosts must be on, and have [data disks](Bed::start_with_data_disks).
+    /// Test hosts must be on, and have [data disks](crate::hosts::BedOptions::data_disks).
     fn set_disk_fault(&self, fault: Fault, machine: &str, on: bool) -> Result<(), FaultError> {
         for disk in data_disks(self.bed()?, fault, machine)? {
             match fault {

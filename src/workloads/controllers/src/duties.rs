@@ -8,8 +8,7 @@ use barque_api::Registry;
 use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
-use barque_settings::generations::Feature;
-use barque_settings::{Defaults, IngressAddon, NfsExport, NodeIpamOptions};
+use barque_settings::{NfsExport, NodeIpamOptions};
 use futures::future::join_all;
 
 use crate::account_tokens::{AccountTokenController, SignToken};
@@ -35,7 +34,6 @@ use crate::expansion::ExpansionController;
 use crate::flow_schemas::FlowSchemaController;
 use crate::garbage::{Dependents, GarbageCollector};
 use crate::indexes::Indexes;
-use crate::ingress::{IngressDuty, IngressFeatures};
 use crate::job::ttl::TtlAfterFinished;
 use crate::job::{JobController, JobPodFinalizers};
 use crate::namespace::NamespaceController;
@@ -175,12 +173,6 @@ impl Duty for ControllerDuty {
 /// `csrapproving`, `csrsigning`, `csrcleaner`.
 #[must_use]
 pub fn duties(options: Options) -> Vec<Arc<dyn Duty>> {
-    duties_with_defaults(options, Defaults::V1)
-}
-
-/// As [`duties`], for a cluster with this generation of default settings.
-#[must_use]
-pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn Duty>> {
     let indexes = Arc::new(Indexes::default());
     let mut duties: Vec<Arc<dyn Duty>> = Vec::new();
     let mut add = |name: &'static str, controllers: Factory| {
@@ -300,12 +292,7 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
     add("resourcequota", Box::new(|| vec![Arc::new(QuotaController::default())]));
     add("persistentvolume-binder", sharing(&indexes, |indexes| vec![Arc::new(VolumeBinder::new(indexes))]));
     add("persistentvolume-expander", Box::new(|| vec![Arc::new(ExpansionController)]));
-    {
-        let indexes = Arc::clone(&indexes);
-        let make =
-            move || NodeVolumes::new(Arc::clone(&indexes)).enforcing_size(Feature::VolumeSizes.is_default_in(defaults));
-        add("node-volumes", Box::new(move || vec![Arc::new(make())]));
-    }
+    add("node-volumes", sharing(&indexes, |indexes| vec![Arc::new(NodeVolumes::new(indexes))]));
     {
         let (export, indexes) = (options.nfs, Arc::clone(&indexes));
         add("nfs-volumes", Box::new(move || vec![Arc::new(NfsVolumes::new(Arc::clone(&indexes), export.clone()))]));
@@ -337,26 +324,17 @@ pub fn duties_with_defaults(options: Options, defaults: Defaults) -> Vec<Arc<dyn
     duties
 }
 
-/// The duty `ingress`, which installs or removes the Traefik add-on.
-pub fn ingress_duty(addon: IngressAddon) -> Arc<dyn Duty> {
-    ingress_duty_with(addon, IngressFeatures::default())
-}
-
-/// Like [`ingress_duty`], with the features that the cluster has turned on.
-pub fn ingress_duty_with(addon: IngressAddon, features: IngressFeatures) -> Arc<dyn Duty> {
-    Arc::new(IngressDuty::new(addon, features))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
 
-    use super::*;
-    use crate::testing::Cluster;
     use barque_api::world::World;
     use barque_runtime::run_duties;
     use serde_json::json;
     use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::testing::Cluster;
 
     const DEADLINE: Duration = Duration::from_mins(2);
 

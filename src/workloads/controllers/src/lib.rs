@@ -70,8 +70,8 @@ pub use account_tokens::SignToken;
 pub use api_endpoints::LiveMasters;
 pub use autoscaler::{AutoscalerOptions, OutsideMetrics};
 pub use certificates::{CertificateAuthority, Signed};
-pub use duties::{Options, RegistrySource, duties, duties_with_defaults, ingress_duty, ingress_duty_with};
-pub use ingress::{IngressController, IngressDuty, IngressFeatures, answers_challenges, undone_edit};
+pub use duties::{Options, RegistrySource, duties};
+pub use ingress::{IngressDuty, answers_challenges, undone_edit};
 pub use namespace::SYSTEM_NAMESPACES;
 pub use node::{
     Brake, FenceCommand, FenceError, Fencing, FencingOptions, NodeLifecycleOptions, NodeLoss, Unreplaced,

@@ -13,7 +13,7 @@ use barque_api::k8s_openapi::api::core::v1::{ReplicationController, Service};
 use barque_runtime::ObjectName;
 
 use crate::plan::are_alike;
-use crate::pod::{Extended, PodInfo, Shape};
+use crate::pod::{PodInfo, Shape};
 use crate::profile::Plugin;
 use crate::selector::{Labels, Requirement, Selector};
 use crate::spread::Constraint;
@@ -122,8 +122,7 @@ fn with_devices(state: &ClusterState, pod: &PodInfo, shape: &Arc<Shape>) -> Opti
     if !state.profile(pod).filters.has(Plugin::DynamicResources) {
         return None;
     }
-    let resources = shape.extended.resources.with_classes(state.devices(), pod)?;
-    let extended = Extended { resources, ..shape.extended.clone() };
+    let extended = shape.extended.with_classes(state.devices(), pod)?;
     Some(Arc::new(Shape { extended, ..Shape::clone(shape) }))
 }
 
@@ -157,13 +156,14 @@ fn default_shape(state: &ClusterState, pod: &PodInfo) -> Option<Arc<Shape>> {
 
 #[cfg(test)]
 mod tests {
+    use barque_api::typed;
+    use serde_json::json;
+
     use super::*;
     use crate::fixtures::*;
     use crate::node::{NodeInfo, ZONE};
     use crate::plan::{PlanOptions, plan};
     use crate::profile::{Profile, Profiles};
-    use barque_api::typed;
-    use serde_json::json;
 
     /// All nodes but the first are a little busy, so that without spreading
     /// everything goes to that one.

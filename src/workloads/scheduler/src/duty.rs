@@ -19,14 +19,15 @@ use barque_runtime::events::{EventFilter, record_events_of};
 use barque_runtime::{
     Duty, DutyContext, EventKind, EventNote, EventSource, EventType, ObjectName, Revision, View, Write, WriteKind,
 };
+use mirror::Mirror;
+use panics::Planning;
 use parking_lot::Mutex;
+use status::{Attempt, Kind, Room, Scheduled, Update, Updates};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::SCHEDULER_NAME;
-pub use crate::compat::duty_enforcing_read_write_once;
 use crate::devices::{self, ClaimStep};
 use crate::failure::{Causes, Failure, Rejection};
 use crate::gang::Group;
@@ -37,11 +38,7 @@ use crate::profile::{Plugin, Profiles};
 use crate::queue::{BACKOFF_BASE, BACKOFF_CAP, PendingQueue};
 use crate::state::{ClusterState, Effect, PodChange};
 use crate::storage::Step;
-use crate::writes;
-
-use mirror::Mirror;
-use panics::Planning;
-use status::{Attempt, Kind, Room, Scheduled, Update, Updates};
+use crate::{SCHEDULER_NAME, writes};
 
 /// How the scheduler works.
 #[derive(Debug, Clone)]

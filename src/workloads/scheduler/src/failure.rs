@@ -5,8 +5,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use barque_api::legacy::kubernetes::SELECTOR_MISMATCH;
+use barque_api::volume_properties::Client;
 
 use crate::profile::Plugin;
+
+/// What a node lacks for a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Lack {
+    /// The program that mounts it.
+    Client(Client),
+    /// Its CSI driver.
+    Driver,
+    /// Nodes disagree on whether a host path is on a share.
+    Agreement,
+    /// The share that a host path is on.
+    Share,
+    /// The disk that has a host path's data.
+    OwnDisk,
+}
 
 /// Why one node is not suitable for one Pod.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -20,8 +36,10 @@ pub enum Rejection {
     /// The node affinity that the profile adds to all Pods.
     EnforcedAffinity,
     /// The node does not declare a feature that the Pod needs, or cannot run the
-    /// field with this path. A text that begins with `node(s)` says what it lacks for a volume.
+    /// field with this path.
     Feature(&'static str),
+    /// The node is known not to reach a volume.
+    Lacks(Lack),
     /// Not among the nodes that the required node affinity names.
     NotNamed,
     /// Not in the part of the cluster in which the Pod's group is tried.
@@ -85,14 +103,15 @@ impl Rejection {
             Self::Unschedulable => Plugin::NodeUnschedulable,
             Self::Taint(..) => Plugin::TaintToleration,
             Self::NodeAffinity | Self::EnforcedAffinity | Self::NotNamed => Plugin::NodeAffinity,
-            Self::Feature(_) if self.is_about_reach() => Plugin::VolumeBinding,
             Self::Feature(_) => Plugin::NodeDeclaredFeatures,
             Self::Elsewhere => Plugin::GangScheduling,
             Self::Ports => Plugin::NodePorts,
             Self::TooManyPods | Self::Insufficient { .. } => Plugin::NodeResourcesFit,
             Self::Spread | Self::SpreadLabelMissing | Self::ZoneLoss => Plugin::PodTopologySpread,
             Self::PodAffinity | Self::PodAntiAffinity | Self::ExistingAntiAffinity => Plugin::InterPodAffinity,
-            Self::VolumeAffinity | Self::NoVolume | Self::StorageFull | Self::VolumeGone => Plugin::VolumeBinding,
+            Self::Lacks(_) | Self::VolumeAffinity | Self::NoVolume | Self::StorageFull | Self::VolumeGone => {
+                Plugin::VolumeBinding
+            }
             Self::VolumeZone => Plugin::VolumeZone,
             Self::ClaimInUse | Self::ClaimOnOtherNode | Self::Twin | Self::Disk => Plugin::VolumeRestrictions,
             Self::VolumeLimit => Plugin::NodeVolumeLimits,
@@ -110,7 +129,11 @@ impl Rejection {
             Self::NodeAffinity => SELECTOR_MISMATCH.into(),
             Self::EnforcedAffinity => "node(s) didn't match scheduler-enforced node affinity".into(),
             Self::NotNamed => "node(s) didn't satisfy plugin(s) [NodeAffinity]".into(),
-            Self::Feature(text) if self.is_about_reach() => (*text).into(),
+            Self::Lacks(Lack::Client(client)) => format!("node(s) didn't have the {} client", client.name()).into(),
+            Self::Lacks(Lack::Driver) => "node(s) didn't have the volume's CSI driver".into(),
+            Self::Lacks(Lack::Agreement) => "node(s) disagreed on whether the hostPath is on a share".into(),
+            Self::Lacks(Lack::Share) => "node(s) didn't have the share of the hostPath mounted".into(),
+            Self::Lacks(Lack::OwnDisk) => "node(s) didn't have the disk with the data of the hostPath".into(),
             Self::Feature(field) if field.starts_with("spec.") => format!("node(s) didn't support {field}").into(),
             Self::Feature(name) => {
                 format!("node declared features check failed - unsatisfied requirements: {name}").into()
@@ -175,6 +198,7 @@ impl Rejection {
             | Self::NodeAffinity
             | Self::EnforcedAffinity
             | Self::Feature(_)
+            | Self::Lacks(_)
             | Self::NotNamed
             | Self::Elsewhere
             | Self::SpreadLabelMissing
@@ -198,14 +222,16 @@ impl Rejection {
             Self::Spread | Self::PodAffinity | Self::PodAntiAffinity | Self::ExistingAntiAffinity | Self::ZoneLoss => {
                 Causes::PODS
             }
-            Self::VolumeAffinity | Self::VolumeZone | Self::NoVolume | Self::StorageFull | Self::VolumeGone => {
-                Causes::VOLUMES
-            }
+            Self::Lacks(_)
+            | Self::VolumeAffinity
+            | Self::VolumeZone
+            | Self::NoVolume
+            | Self::StorageFull
+            | Self::VolumeGone => Causes::VOLUMES,
             Self::ClaimInUse | Self::ClaimOnOtherNode | Self::Twin | Self::Disk | Self::VolumeLimit => {
                 Causes::ROOM.and(Causes::VOLUMES)
             }
             Self::NoDevices | Self::DevicesElsewhere | Self::DeviceSelector(_) => Causes::DEVICES,
-            Self::Feature(_) if self.is_about_reach() => Causes::VOLUMES,
             _ => Causes::NODES,
         }
     }

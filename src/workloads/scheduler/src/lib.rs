@@ -8,7 +8,6 @@
 
 pub mod affinity;
 pub mod budget;
-mod compat;
 pub mod config;
 pub mod defaults;
 pub mod devices;
@@ -63,7 +62,7 @@ mod sorted_tests;
 mod volume_tests;
 
 pub use dry_run::dry_run;
-pub use duty::{SchedulerOptions, duty, duty_enforcing_read_write_once};
+pub use duty::{SchedulerOptions, duty};
 pub use failure::Failure;
 pub use plan::{Bind, Plan, PlanOptions, plan};
 pub use state::ClusterState;

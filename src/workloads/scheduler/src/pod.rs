@@ -227,25 +227,18 @@ pub struct Shape {
     pub survivors: u32,
     /// Its claims for devices, in its namespace.
     pub devices: Vec<DeviceClaim>,
-    /// Everything else that it asks for.
-    pub extended: Extended,
+    /// Extended resources that devices may provide.
+    pub(crate) extended: ExtendedResources,
+    /// Its namespace, and its value of [`uniqueness::ANNOTATION`].
+    pub(crate) unique: Option<ObjectName>,
+    /// What its volumes ask of a node, as far as its own spec shows.
+    pub(crate) demands: Vec<Demand>,
     /// What nodes have to declare.
     pub features: Vec<&'static str>,
     /// The first of its fields that some or all Docker nodes cannot run.
     pub unsupported: Option<&'static str>,
     /// Something the Pod refers to and that is not there.
     pub missing: Option<Missing>,
-}
-
-/// The sealed part of a [`Shape`]. A new requirement of Pods is a field here.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub struct Extended {
-    /// Extended resources that devices may provide.
-    pub(crate) resources: ExtendedResources,
-    /// Its namespace, and its value of [`uniqueness::ANNOTATION`].
-    pub(crate) unique: Option<ObjectName>,
-    /// What its volumes ask of a node, as far as its own spec shows.
-    pub(crate) demands: Vec<Demand>,
 }
 
 /// A claim that a Pod mounts.
@@ -289,16 +282,13 @@ impl Shape {
 
     /// Whether the volume filters apply to it.
     pub(crate) fn uses_storage(&self) -> bool {
-        !self.claims.is_empty()
-            || !self.disks.is_empty()
-            || self.extended.unique.is_some()
-            || !self.extended.demands.is_empty()
+        !self.claims.is_empty() || !self.disks.is_empty() || self.unique.is_some() || !self.demands.is_empty()
     }
 
     /// Whether it needs devices, on some nodes at least.
     #[must_use]
     pub fn needs_devices(&self) -> bool {
-        !self.devices.is_empty() || self.extended.resources.claim().is_some()
+        !self.devices.is_empty() || self.extended.claim().is_some()
     }
 
     /// Whether `nodeSelector` and required affinity admit a node.
@@ -365,11 +355,9 @@ impl Shape {
             images: images(spec),
             survivors: survivors.unwrap_or(0),
             devices,
-            extended: Extended {
-                resources: ExtendedResources::of(spec),
-                unique: unique.map(|key| ObjectName::new(namespace, key)),
-                demands: Demand::of_pod(pod),
-            },
+            extended: ExtendedResources::of(spec),
+            unique: unique.map(|key| ObjectName::new(namespace, key)),
+            demands: Demand::of_pod(pod),
             features: features(spec),
             unsupported: unsupported(spec),
             missing,

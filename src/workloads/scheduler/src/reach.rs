@@ -9,6 +9,7 @@ use barque_api::volume_properties::{
     AUTOMOUNT, Backing, Client, NodeStorage, Properties, Reach, fenced_data, fenced_volumes, shared_paths,
 };
 
+use crate::failure::Lack;
 use crate::selector::Labels;
 
 /// What a volume asks of a node.
@@ -55,23 +56,6 @@ impl Demand {
             Self::Data(path) => (2, path.as_str()),
             Self::Driver(driver) => (3, driver.as_str()),
         }
-    }
-}
-
-/// What a node lacks for a volume.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Lack {
-    Client(Client),
-    Driver,
-    /// Nodes disagree on whether a host path is on a share.
-    Agreement,
-    Share,
-    OwnDisk,
-}
-
-impl Lack {
-    pub fn all() -> impl Iterator<Item = Self> {
-        Client::all().map(Self::Client).chain([Self::Driver, Self::Agreement, Self::Share, Self::OwnDisk])
     }
 }
 

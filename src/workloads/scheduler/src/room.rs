@@ -71,7 +71,7 @@ pub fn has_room(profile: &Profile, shape: &Shape, node: &NodeInfo, usage: &Usage
                 let of = |map: &BTreeMap<Arc<str>, i64>| map.get(name).copied().unwrap_or(0);
                 fits(*amount, of(&total.other), of(&used.other))
                     || profile.ignores(name)
-                    || shape.extended.resources.is_from_devices(name, total)
+                    || shape.extended.is_from_devices(name, total)
             })
     };
     (!profile.filters.has(Plugin::NodeResourcesFit) || fit())
@@ -113,7 +113,7 @@ pub fn reject_resources(profile: &Profile, shape: &Shape, node: &NodeInfo, usage
     check("cpu", request.milli_cpu, total.milli_cpu, used.milli_cpu);
     check("memory", request.memory, total.memory, used.memory);
     check("ephemeral-storage", request.ephemeral_storage, total.ephemeral_storage, used.ephemeral_storage);
-    let counts = |name: &str| !profile.ignores(name) && !shape.extended.resources.is_from_devices(name, total);
+    let counts = |name: &str| !profile.ignores(name) && !shape.extended.is_from_devices(name, total);
     for (name, amount) in request.other.iter().filter(|(name, _)| counts(name)) {
         let of = |map: &BTreeMap<Arc<str>, i64>| map.get(name).copied().unwrap_or(0);
         check(name, *amount, of(&total.other), of(&used.other));

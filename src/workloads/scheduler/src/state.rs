@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use barque_runtime::{Alike, ObjectName};
+pub use changes::{Effect, PodChange};
 
 use crate::affinity::{Namespaces, Terms};
 use crate::budget::Budget;
@@ -22,8 +23,6 @@ use crate::profile::{Profile, Profiles};
 use crate::selector::Labels;
 use crate::storage::Storage;
 use crate::topology::{Topologies, Topology};
-
-pub use changes::{Effect, PodChange};
 
 /// A node's place in the state; stable while the node or its Pods exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -496,7 +495,7 @@ pub(crate) enum Used {
 
 impl Used {
     pub fn by(pod: &PodInfo) -> impl Iterator<Item = Self> {
-        claims_of(pod).map(Self::Claim).chain(pod.shape.extended.unique.clone().map(Self::Unique))
+        claims_of(pod).map(Self::Claim).chain(pod.shape.unique.clone().map(Self::Unique))
     }
 }
 

@@ -481,7 +481,7 @@ impl Storage {
 
     /// What a node must have for a Pod's volumes.
     pub(crate) fn required(&self, pod: &PodInfo) -> Required {
-        let inline = pod.shape.extended.demands.iter().cloned();
+        let inline = pod.shape.demands.iter().cloned();
         let claimed = pod.shape.claims.iter().filter_map(|it| self.demand(self.claim_of(pod, &it.name)?));
         let (mut required, mut paths) = (Required::default(), Vec::<(String, bool)>::new());
         for demand in inline.chain(claimed) {
@@ -511,7 +511,7 @@ impl Storage {
         let others =
             nodes.iter().filter(|it| pod.node.as_ref() != Some(&it.name) && self.may_use(pod, &it.name, &it.labels));
         others
-            .map(|node| self.reports.reject(&required, &node.name).map(Rejection::from))
+            .map(|node| self.reports.reject(&required, &node.name).map(Rejection::Lacks))
             .collect::<Option<BTreeSet<_>>>()
             .unwrap_or_default()
     }

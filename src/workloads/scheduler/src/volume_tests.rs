@@ -283,6 +283,21 @@ fn pods_with_one_read_write_once_claim_share_a_node_where_that_is_enforced() {
 }
 
 #[test]
+fn a_read_write_once_claim_that_two_nodes_share_stays_usable_there_and_spreads_no_further() {
+    let mut state = ClusterState::new(Arc::new(crate::profile::Profiles::default().enforcing_read_write_once(true)));
+    for name in ["a", "b", "c"] {
+        state.set_node(node_in(name, "z1"));
+    }
+    claim_bound_to(&mut state, "data", "ReadWriteOnce", None);
+    for node in ["a", "b"] {
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        state.set_pod(pod_of(pod_json(node, json!({"nodeName": node, "volumes": volumes}))));
+    }
+    let plan = run(&state, ["p", "q", "r"].map(|name| with_claims(name, &["data"])));
+    assert_eq!((plan.binds.len(), nodes_of(&plan).contains(&"c")), (3, false));
+}
+
+#[test]
 fn of_the_pods_with_one_unique_annotation_one_is_placed() {
     let unique = |name: &str, value: &str| {
         let mut pod = pod_json(name, json!({}));

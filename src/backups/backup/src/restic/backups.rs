@@ -1,12 +1,10 @@
-//! A repository's backups, and which of them are kept. Pure.
+//! A repository's backups, as restic lists them. Pure.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use barque_model::k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 
-const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
 pub(crate) const SEQUENCE_TAG: &str = "sequence=";
 pub(crate) const CONSISTENCY_TAG: &str = "consistency=";
 pub(crate) const TASK_TAG: &str = "task=";
@@ -90,22 +88,6 @@ pub(crate) fn parse(json: &[u8]) -> serde_json::Result<Vec<Backup>> {
     Ok(all)
 }
 
-/// Retention as a leader of 0.3.0 asks for it; later ones name the backups to remove.
-///
-/// Those backups of one claim that are neither among its newest `keep`, nor the newest of one of its last `days`
-/// days. No clock is read. An earlier claim of the same name keeps its own, or the backups of an empty
-/// replacement would push out the only ones with data.
-pub fn expired<'a>(newest_first: &'a [Backup], claim_uid: &str, keep: u64, days: u64) -> Vec<&'a Backup> {
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    for (backup, position) in newest_first.iter().filter(|it| it.claim_uid == claim_uid).zip(0..) {
-        let is_daily = (seen.len() as u64) < days && seen.insert(backup.time.div_euclid(SECONDS_PER_DAY));
-        if position >= keep.max(1) && !is_daily {
-            found.push(backup);
-        }
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -131,7 +113,6 @@ mod tests {
         listed.push(json!({"id": "foreign", "time": "2027-01-01T10:00:00Z", "paths": ["/"]}));
         let all = parse(json!(listed).to_string().as_bytes()).unwrap();
         assert_eq!((all.len(), all[0].id.as_str(), all[0].consistency), (7, "7", Consistency::Live));
-        let ids = |keep, days| expired(&all, "a", keep, days).iter().map(|it| it.id.as_str()).collect::<String>();
-        assert_eq!([ids(2, 0), ids(1, 3), ids(0, 0), ids(6, 0)], ["5432", "632", "65432", ""]);
+        assert_eq!(all.iter().map(|backup| backup.id.as_str()).collect::<String>(), "7654321");
     }
 }

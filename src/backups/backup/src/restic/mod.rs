@@ -14,7 +14,7 @@ mod session;
 mod tests;
 mod vanished;
 
-pub use backups::{Backup, Consistency, expired};
+pub use backups::{Backup, Consistency};
 pub use check::Depth;
 pub use error::Error;
 pub use session::{DATA, Label, Restic, Summary};

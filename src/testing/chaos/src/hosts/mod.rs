@@ -86,6 +86,17 @@ pub struct BedOptions {
     pub dir: Option<PathBuf>,
     /// The [`Bed::range`] of an earlier bed, to get the same addresses again.
     pub range: Option<Ipv4Net>,
+    /// Whether [`SYSTEMD`] is each host's first process. All of `/etc`, `/var` and `/usr/local` is then the host's
+    /// own, and is kept over a reboot.
+    pub systemd: bool,
+    /// For disk faults: the data directories of the master, the agent and Docker are file systems of their own, in
+    /// sparse files. They are kept over a reboot. The machine finds their files with [`Host::path`], and not in
+    /// [`Bed::disk`].
+    pub data_disks: bool,
+    /// By default [`WATCHDOG_TIMEOUT`].
+    pub watchdog_timeout: Option<Duration>,
+    /// The engine of hosts without systemd. By default `$BARQUE_DOCKERD`, or `dockerd`.
+    pub dockerd: Option<PathBuf>,
 }
 
 /// A host, whether it runs or not.
@@ -126,7 +137,7 @@ impl Bed {
         Self::check_programs(programs)
     }
 
-    /// Checks for what [`Bed::start_with_data_disks`] needs besides.
+    /// Checks for what [`BedOptions::data_disks`] needs besides.
     pub fn check_data_disks() -> Result<(), BedError> {
         std::fs::metadata(LOOP_CONTROL).map_err(BedError::io(LOOP_CONTROL))?;
         Self::check_programs(["mkfs.ext4", "losetup", "fsfreeze", "fallocate"].map(PathBuf::from).to_vec())
@@ -140,40 +151,9 @@ impl Bed {
 
     /// Creates the switch and boots all hosts.
     pub fn start(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, false, false, WATCHDOG_TIMEOUT, docker::program())
-    }
-
-    /// As [`Bed::start`], with this program as the hosts' `dockerd`.
-    pub fn start_with_dockerd(options: BedOptions, dockerd: PathBuf) -> Result<Self, BedError> {
-        Self::create(options, false, false, WATCHDOG_TIMEOUT, dockerd)
-    }
-
-    /// As [`Bed::start`], with another timeout than [`WATCHDOG_TIMEOUT`].
-    pub fn start_with_watchdog_timeout(options: BedOptions, timeout: Duration) -> Result<Self, BedError> {
-        Self::create(options, false, false, timeout, docker::program())
-    }
-
-    /// As [`Bed::start`], with [`SYSTEMD`] as each host's first process. All of `/etc`, `/var`
-    /// and `/usr/local` is then the host's own, and is kept over a reboot.
-    pub fn start_with_systemd(options: BedOptions) -> Result<Self, BedError> {
-        Self::create(options, true, false, WATCHDOG_TIMEOUT, docker::program())
-    }
-
-    /// As [`Bed::start`] or [`Bed::start_with_systemd`], for disk faults: the data directories of the master, the
-    /// agent and Docker are file systems of their own, in sparse files. They are kept over a reboot. The machine
-    /// finds their files with [`Host::path`], and not in [`Bed::disk`].
-    pub fn start_with_data_disks(options: BedOptions, with_systemd: bool) -> Result<Self, BedError> {
-        Self::check_data_disks()?;
-        Self::create(options, with_systemd, true, WATCHDOG_TIMEOUT, docker::program())
-    }
-
-    fn create(
-        options: BedOptions,
-        with_systemd: bool,
-        with_data_disks: bool,
-        watchdog_timeout: Duration,
-        dockerd: PathBuf,
-    ) -> Result<Self, BedError> {
+        if options.data_disks {
+            Self::check_data_disks()?;
+        }
         let ports = addresses::assign(&options.hosts, options.routed)?;
         Self::check(options.hosts.iter().any(|host| host.docker))?;
         let cgroup = format!("barque-bed-{:08x}", rand::random::<u32>());
@@ -203,10 +183,10 @@ impl Bed {
             groups,
             dir,
             cgroup,
-            with_systemd,
-            with_data_disks,
-            watchdog_timeout,
-            dockerd,
+            with_systemd: options.systemd,
+            with_data_disks: options.data_disks,
+            watchdog_timeout: options.watchdog_timeout.unwrap_or(WATCHDOG_TIMEOUT),
+            dockerd: options.dockerd.unwrap_or_else(docker::program),
         };
         std::thread::scope(|scope| {
             let bed = &bed;

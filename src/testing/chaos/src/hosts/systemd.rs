@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::process::{output, start_failed, wait_with_pause};
 use super::{BedError, Host, docker};
 
-/// The program that [`super::Bed::start_with_systemd`] needs.
+/// The program that [`super::BedOptions::systemd`] needs.
 pub const SYSTEMD: &str = "/lib/systemd/systemd";
 const BOOT_TIMEOUT: Duration = Duration::from_mins(2);
 /// Each attempt starts `systemctl`, which takes CPU time from the boot.

@@ -29,8 +29,6 @@ const NAME: &str = "service-lb-finalizer";
 pub struct CleanupFinalizer {
     /// Whether this master serves LoadBalancer Services.
     pub serves: bool,
-    /// Whether the Services that it serves get the finalizer.
-    pub adds: bool,
 }
 
 impl CleanupFinalizer {
@@ -39,7 +37,7 @@ impl CleanupFinalizer {
         let mut finalizers = service.finalizers();
         let is_present = finalizers.contains(&FINALIZER);
         let is_served = self.serves && status::is_ours(service);
-        if self.adds && is_served && !service.is_terminating() {
+        if is_served && !service.is_terminating() {
             finalizers.push(FINALIZER);
             return (!is_present).then_some(finalizers);
         }
@@ -100,9 +98,8 @@ impl Controller for CleanupFinalizer {
 mod tests {
     use super::*;
 
-    const ON: CleanupFinalizer = CleanupFinalizer { serves: true, adds: true };
-    const UPGRADED: CleanupFinalizer = CleanupFinalizer { serves: true, adds: false };
-    const OFF: CleanupFinalizer = CleanupFinalizer { serves: false, adds: false };
+    const ON: CleanupFinalizer = CleanupFinalizer { serves: true };
+    const OFF: CleanupFinalizer = CleanupFinalizer { serves: false };
     const OTHER: &str = "example.com/other";
 
     /// A LoadBalancer Service, with the finalizer if a manager is named.
@@ -143,7 +140,6 @@ mod tests {
             (ON, foreign(service(None))),
             (ON, cluster_ip(service(None))),
             (ON, deleted(service(None))),
-            (UPGRADED, service(None)),
             (OFF, service(None)),
         ] {
             assert_eq!(controller.wanted(&service), None, "{controller:?} {service:?}");
@@ -157,11 +153,10 @@ mod tests {
             (ON, deleted(ours())),
             (ON, cluster_ip(ours())),
             (ON, foreign(ours())),
-            (UPGRADED, ours()),
             (OFF, ours()),
             (OFF, deleted(ours())),
             (ON, deleted(service(Some("restore")))),
-            (UPGRADED, deleted(cluster_ip(service(Some("restore"))))),
+            (ON, deleted(cluster_ip(service(Some("restore"))))),
         ] {
             assert_eq!(controller.wanted(&service), Some(vec![OTHER]), "{controller:?} {service:?}");
         }

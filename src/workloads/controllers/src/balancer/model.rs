@@ -52,7 +52,7 @@ pub struct Candidate {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) agent_port: Option<u16>,
     pub(crate) subnets: Option<Subnets>,
-    /// What other programs serve on its machine; `None` for older agents.
+    /// What other programs serve on its machine; `None` until its agent reports them.
     pub(crate) listeners: Option<Report>,
 }
 

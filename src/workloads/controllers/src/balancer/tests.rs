@@ -183,7 +183,7 @@ fn an_address_leaves_a_failed_link_only_for_a_working_one() {
         ([&elsewhere, &elsewhere, &up], moves),
         ([&up, &up, &up], stays),
         ([&dead, &dead, &elsewhere], stays),
-        // Older agents report nothing.
+        // An agent may have reported nothing yet.
         ([&elsewhere, &None, &None], stays),
         ([&None, &up, &up], stays),
     ] {

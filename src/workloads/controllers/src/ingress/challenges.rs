@@ -49,8 +49,8 @@ pub const ROUTE: &str = r"    acme-headers:
       forwardingTimeouts: {dialTimeout: 3s, responseHeaderTimeout: 10s}
 ";
 
-/// The `env` entry of a Pod with the route, which Traefik reads only when it starts. Released versions compute the
-/// same value, so an upgrade replaces no Pod.
+/// The `env` entry of a Pod with the route, which Traefik reads only when it starts. A change of its value
+/// replaces all Pods.
 pub fn marker(snapshot: &Snapshot) -> Value {
     json!({"name": MARKER, "value": template_hash(&json!(ca::bundle(snapshot)), None)})
 }

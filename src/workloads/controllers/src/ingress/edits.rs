@@ -76,8 +76,7 @@ mod tests {
 
     fn installed(storage: &str) -> Object {
         let options = TraefikOptions { gateway_api: true, ..TraefikOptions::default() };
-        let additions = Additions { tuned_connections: true, is_strict: true, ..Additions::default() };
-        let all = manifests::all(&options, &additions, &Placement::default());
+        let all = manifests::all(&options, &Additions::default(), &Placement::default());
         all.into_iter().find(|manifest| manifest.resource == storage).unwrap().object
     }
 

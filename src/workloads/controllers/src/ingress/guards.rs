@@ -121,7 +121,7 @@ impl Controller for Guards {
         let addon = match Addon::of(snapshot) {
             _ if !self.is_enabled => None,
             Some(addon) if addon.is_strict() => Some(addon),
-            // Its Pods may still serve while the Deployment is restored.
+            // Its Pods may still serve while the Deployment is restored or updated.
             _ => return Reconcile::done(),
         };
         let config = snapshot.find(CONFIG_MAPS, NAMESPACE, NAME);
@@ -206,7 +206,7 @@ fn objects(addon: &Addon<'_>) -> Vec<(&'static str, Value)> {
         let spec = json!({"clusterIP": "None", "ports": [{"port": 80}]});
         all.insert(0, (SERVICES, json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})));
     }
-    // Not part of the name, so that a leader of 0.5.0 keeps the same objects.
+    // Not part of the name, which must not change while a stored guard is in use.
     for (_, object) in &mut all {
         object["metadata"]["labels"][INTERNAL_LABEL] = json!("true");
         object["metadata"]["annotations"][DNS_CONTROLLER] = json!("barque");

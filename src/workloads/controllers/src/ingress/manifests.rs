@@ -34,6 +34,7 @@ const MIDDLEWARES: &str = "http:\n  middlewares:\n    retry:\n      retry:\n    
 
 const SINGLE_FILE: &str = "--providers.file.filename=/config/middlewares.yaml";
 
+/// Any change of the arguments or of their order replaces Traefik's Pods.
 const ARGUMENTS: &[&str] = &[
     "--global.checknewversion=false",
     "--global.sendanonymoususage=false",
@@ -55,7 +56,7 @@ const ARGUMENTS: &[&str] = &[
     "--providers.kubernetesingress.ingressendpoint.publishedservice=kube-system/traefik",
 ];
 
-/// See [`Additions::tuned_connections`].
+/// Uploads have no time limit, and requests do not wait on connections to dead nodes.
 const TIMEOUT_ARGUMENTS: &[&str] = &[
     // By default a request's body must arrive within 60 s.
     "--entrypoints.web.transport.respondingtimeouts.readtimeout=0",
@@ -69,21 +70,13 @@ const GATEWAY_ARGUMENTS: &[&str] = &[
     "--providers.kubernetesgateway.statusaddress.service.name=traefik",
 ];
 
-/// What only some clusters get. Without any, the objects are those of earlier versions, so an
-/// upgrade does not change how Traefik behaves.
+/// What depends on the cluster's state, and on settings outside `ingress`.
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "a cluster can have any combination")]
 pub struct Additions {
-    /// Uploads have no time limit, and requests do not wait on connections to dead nodes.
-    pub tuned_connections: bool,
     /// Further configuration for the file provider, and the `env` entry that restarts Traefik for it.
     pub route: Option<(&'static str, Value)>,
-    /// `traefik.strict`.
-    pub is_strict: bool,
     /// Whether all of Traefik's CRDs are installed.
     pub has_definitions: bool,
-    /// Traefik follows all files of its ConfigMap, and so the guards.
-    pub guard_file: bool,
 }
 
 /// The fields that the controller keeps in one object.
@@ -141,7 +134,7 @@ pub fn all(options: &TraefikOptions, additions: &Additions, placement: &Placemen
             json!({"spec": {"controller": "traefik.io/ingress-controller"}}),
         ),
         Manifest::new(SERVICE_ACCOUNTS, "ServiceAccount", json!({})).namespaced(),
-        Manifest::new(ROLES, "ClusterRole", json!({"rules": rules(options.gateway_api, additions.is_strict)})),
+        Manifest::new(ROLES, "ClusterRole", json!({"rules": rules(options.gateway_api)})),
         Manifest::new(BINDINGS, "ClusterRoleBinding", binding),
         Manifest::new(CONFIG_MAPS, "ConfigMap", json!({"data": {"middlewares.yaml": file}})).namespaced(),
         Manifest::new(SERVICES, "Service", service).namespaced(),
@@ -154,7 +147,7 @@ pub fn gateway_class() -> Manifest {
     Manifest::new(GATEWAY_CLASSES, "GatewayClass", json!({"spec": {"controllerName": "traefik.io/gateway-controller"}}))
 }
 
-fn rules(gateway_api: bool, own_resources: bool) -> Vec<Value> {
+fn rules(gateway_api: bool) -> Vec<Value> {
     let read = |group: &str, resources: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": ["get", "list", "watch"]});
     let update_status = |group: &str, resources: &[&str]| {
         let resources: Vec<String> = resources.iter().map(|resource| format!("{resource}/status")).collect();
@@ -176,15 +169,13 @@ fn rules(gateway_api: bool, own_resources: bool) -> Vec<Value> {
             update_status(group, &resources),
         ]);
     }
-    if own_resources {
-        let plurals = RESOURCES.map(|name| name.trim_end_matches(".traefik.io"));
-        rules.extend([read("", &["configmaps"]), read("traefik.io", &plurals)]);
-    }
+    let plurals = RESOURCES.map(|name| name.trim_end_matches(".traefik.io"));
+    rules.extend([read("", &["configmaps"]), read("traefik.io", &plurals)]);
     rules
 }
 
 /// Whether the user's flags leave the file provider, and the syntax of its rules, as the guards need them.
-pub fn allows_guard_file(options: &TraefikOptions) -> bool {
+fn allows_guard_file(options: &TraefikOptions) -> bool {
     let mut flags = options.extra_args.iter().map(|flag| flag.to_ascii_lowercase());
     !flags.any(|flag| flag.contains("-providers.file") || flag.contains("-core.defaultrulesyntax"))
 }
@@ -192,17 +183,15 @@ pub fn allows_guard_file(options: &TraefikOptions) -> bool {
 fn arguments<'a>(options: &'a TraefikOptions, additions: &Additions) -> Vec<&'a str> {
     let name = |flag: &str| flag.split_once('=').map_or(flag, |(name, _)| name).to_ascii_lowercase();
     let mut arguments = ARGUMENTS.to_vec();
-    if additions.guard_file {
+    if allows_guard_file(options) {
         arguments.retain(|flag| *flag != SINGLE_FILE);
         arguments.push("--providers.file.directory=/config");
     }
-    if additions.tuned_connections {
-        arguments.extend(TIMEOUT_ARGUMENTS);
-    }
+    arguments.extend(TIMEOUT_ARGUMENTS);
     if options.gateway_api {
         arguments.extend(GATEWAY_ARGUMENTS);
     }
-    if additions.is_strict && additions.has_definitions {
+    if additions.has_definitions {
         arguments.push("--providers.kubernetescrd.allowemptyservices=true");
     }
     arguments.retain(|flag| options.extra_args.iter().all(|extra| name(extra) != name(flag)));
@@ -212,12 +201,8 @@ fn arguments<'a>(options: &'a TraefikOptions, additions: &Additions) -> Vec<&'a 
 
 fn deployment(options: &TraefikOptions, additions: &Additions, placement: &Placement) -> Value {
     let mut pod_labels = labels();
-    if additions.tuned_connections {
-        pod_labels[AVOID_DEAD_NODES] = json!("true");
-    }
-    if additions.is_strict {
-        pod_labels[K3S_LABEL.0] = json!(K3S_LABEL.1);
-    }
+    pod_labels[AVOID_DEAD_NODES] = json!("true");
+    pod_labels[K3S_LABEL.0] = json!(K3S_LABEL.1);
     let pod = json!({
         "serviceAccountName": NAME,
         "priorityClassName": "system-cluster-critical",
@@ -250,8 +235,8 @@ fn container(options: &TraefikOptions, additions: &Additions) -> Value {
         json!({"name": "HTTP2_PING_TIMEOUT_SECONDS", "value": "3"}),
     ];
     env.extend(additions.route.iter().map(|(_, marker)| marker.clone()));
-    env.extend(additions.is_strict.then(|| json!({"name": STRICT_MARKER, "value": "true"})));
-    env.extend(additions.guard_file.then(|| json!({"name": GUARD_FILE_MARKER, "value": "true"})));
+    env.push(json!({"name": STRICT_MARKER, "value": "true"}));
+    env.extend(allows_guard_file(options).then(|| json!({"name": GUARD_FILE_MARKER, "value": "true"})));
     let ping = json!({"path": "/ping", "port": "traefik"});
     json!({
         "name": NAME,

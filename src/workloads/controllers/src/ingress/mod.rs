@@ -4,7 +4,6 @@
 
 mod ca;
 mod challenges;
-mod compat;
 mod edits;
 mod guards;
 mod manifests;
@@ -20,13 +19,11 @@ use barque_runtime::{
     Controller, Duty, DutyContext, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext,
     Write, WriteKind, run_controller,
 };
-use barque_settings::generations::Feature;
-use barque_settings::{Defaults, IngressAddon, TraefikOptions};
+use barque_settings::{IngressAddon, TraefikOptions};
 use barque_store::{EventKind, Record, Snapshot};
 use serde_json::{Value, json};
 
 pub use self::challenges::answers_challenges;
-pub use self::compat::IngressController;
 pub use self::edits::undone_edit;
 use self::guards::Guards;
 use self::manifests::{
@@ -39,37 +36,18 @@ use crate::patch;
 const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
-/// The cluster's settings outside `ingress` that the add-on depends on.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct IngressFeatures {
-    /// From generation 3 on, uploads have no time limit and requests avoid dead nodes.
-    pub defaults: Defaults,
-    /// Whether ACME's HTTP-01 challenges are forwarded to the masters.
-    pub acme: bool,
-}
-
 /// The duty `ingress`, which brings the add-on and the guards of its routes into their desired state.
 #[derive(Debug, Clone)]
 pub struct IngressDuty(Installer);
 
 impl IngressDuty {
-    /// Without `traefik.strict`.
-    pub fn new(addon: IngressAddon, features: IngressFeatures) -> Self {
-        Self(Installer { addon, features, is_strict: false, guard_file: false })
-    }
-
-    /// Sets `traefik.strict`.
-    pub fn strict(self, is_strict: bool) -> Self {
-        Self(Installer { is_strict, ..self.0 })
-    }
-
-    /// Sets `traefik.internalGuards`.
-    pub fn guard_file(self, guard_file: bool) -> Self {
-        Self(Installer { guard_file, ..self.0 })
+    /// With `acme`, ACME's HTTP-01 challenges are forwarded to the masters.
+    pub fn new(addon: IngressAddon, acme: bool) -> Self {
+        Self(Installer { addon, acme })
     }
 
     fn controllers(&self) -> Vec<Arc<dyn Controller>> {
-        let is_enabled = self.0.is_strict && matches!(self.0.addon, IngressAddon::Installed(_));
+        let is_enabled = matches!(self.0.addon, IngressAddon::Installed(_));
         vec![Arc::new(self.0.clone()), Arc::new(Guards::new(is_enabled))]
     }
 }
@@ -89,9 +67,7 @@ impl Duty for IngressDuty {
 #[derive(Debug, Clone)]
 struct Installer {
     addon: IngressAddon,
-    features: IngressFeatures,
-    is_strict: bool,
-    guard_file: bool,
+    acme: bool,
 }
 
 impl Controller for Installer {
@@ -167,7 +143,7 @@ impl Controller for Installer {
         let snapshot = &*context.snapshot;
         match &self.addon {
             IngressAddon::Installed(_) if snapshot.count("nodes") == 0 => Reconcile::done(),
-            IngressAddon::Installed(options) => install(snapshot, options, self),
+            IngressAddon::Installed(options) => install(snapshot, options, self.acme),
             IngressAddon::Removed => {
                 let mut all = manifests::all(&TraefikOptions::default(), &Additions::default(), &Placement::default());
                 all.push(manifests::gateway_class());
@@ -178,18 +154,14 @@ impl Controller for Installer {
     }
 }
 
-fn install(snapshot: &Snapshot, options: &TraefikOptions, installer: &Installer) -> Reconcile {
-    let Installer { features, is_strict, guard_file, .. } = *installer;
+fn install(snapshot: &Snapshot, options: &TraefikOptions, acme: bool) -> Reconcile {
     let is_defined = |name: &str| {
         snapshot.find(DEFINITIONS, "", name).is_some_and(|it| it.object().has_condition("Established", "True"))
     };
     let mut plan = Reconcile::done();
     let additions = Additions {
-        tuned_connections: Feature::IngressTimeouts.is_default_in(features.defaults),
-        route: features.acme.then(|| (challenges::ROUTE, challenges::marker(snapshot))),
-        is_strict,
+        route: acme.then(|| (challenges::ROUTE, challenges::marker(snapshot))),
         has_definitions: RESOURCES.into_iter().all(is_defined),
-        guard_file: is_strict && guard_file && manifests::allows_guard_file(options),
     };
     let mut all = manifests::all(options, &additions, &Placement::of(snapshot));
     if let Some(deployment) = all.iter_mut().find(|it| it.resource == DEPLOYMENTS) {

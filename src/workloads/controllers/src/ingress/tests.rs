@@ -6,17 +6,17 @@ use barque_settings::TRAEFIK_IMAGE;
 use super::*;
 use crate::testing::Cluster;
 
-fn controller(features: IngressFeatures) -> IngressController {
-    let options = TraefikOptions { image: TRAEFIK_IMAGE.to_owned(), ..TraefikOptions::default() };
-    IngressController(IngressAddon::Installed(options), features)
+fn addon(extra_args: &[&str]) -> IngressAddon {
+    let extra_args = extra_args.iter().copied().map(str::to_owned).collect();
+    IngressAddon::Installed(TraefikOptions { image: TRAEFIK_IMAGE.to_owned(), extra_args, ..TraefikOptions::default() })
 }
 
-fn cluster_with(features: IngressFeatures) -> Cluster {
-    Cluster::with(move |_| vec![Arc::new(controller(features)) as _])
+fn cluster_with(acme: bool) -> Cluster {
+    Cluster::with(move |_| vec![Arc::new(Installer { addon: addon(&[]), acme }) as _])
 }
 
 fn cluster() -> Cluster {
-    cluster_with(IngressFeatures::default())
+    cluster_with(false)
 }
 
 fn template(cluster: &Cluster) -> Value {
@@ -35,7 +35,7 @@ fn replicas(cluster: &Cluster) -> Option<i64> {
 }
 
 fn removals(cluster: &Cluster) -> usize {
-    IngressController(IngressAddon::Removed, IngressFeatures::default())
+    Installer { addon: IngressAddon::Removed, acme: false }
         .reconcile(&cluster.context(), &ObjectName::new(NAMESPACE, NAME))
         .writes
         .len()
@@ -92,14 +92,12 @@ fn a_users_own_traefik_is_neither_changed_nor_removed() {
 }
 
 #[test]
-fn only_new_clusters_get_the_timeouts_and_the_label() {
-    for (defaults, expected) in [(Defaults::V2, false), (Defaults::V3, true)] {
-        let mut cluster = cluster_with(IngressFeatures { defaults, acme: false });
-        add_node(&mut cluster, "a1", "a", None);
-        let template = template(&cluster).to_string();
-        for part in ["readtimeout=0", "idleconntimeout=2s", "barque.dev/avoid-dead-nodes"] {
-            assert_eq!(template.contains(part), expected, "{part} in {template}");
-        }
+fn traefik_gets_the_timeouts_and_the_label() {
+    let mut cluster = cluster();
+    add_node(&mut cluster, "a1", "a", None);
+    let template = template(&cluster).to_string();
+    for part in ["readtimeout=0", "idleconntimeout=2s", "barque.dev/avoid-dead-nodes"] {
+        assert!(template.contains(part), "{part} in {template}");
     }
 }
 
@@ -111,7 +109,7 @@ fn challenges_are_answered_once_every_ready_replica_has_the_route() {
         cluster.create("pods", pod);
     };
     let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
-    let (mut before, mut cluster) = (cluster(), cluster_with(IngressFeatures { defaults: Defaults::V3, acme: true }));
+    let (mut before, mut cluster) = (cluster(), cluster_with(true));
     add_node(&mut before, "a1", "a", None);
     add_node(&mut cluster, "a1", "a", None);
     let (old, new) = (template(&before), template(&cluster));
@@ -127,7 +125,7 @@ fn challenges_are_answered_once_every_ready_replica_has_the_route() {
 #[test]
 fn a_new_ca_restarts_traefik_but_an_upgrade_does_not() {
     for acme in [false, true] {
-        let mut cluster = cluster_with(IngressFeatures { defaults: Defaults::V3, acme });
+        let mut cluster = cluster_with(acme);
         let metadata = json!({"name": ca::BUNDLE, "namespace": NAMESPACE});
         cluster.create(CONFIG_MAPS, json!({"metadata": metadata, "data": {"ca.crt": "old"}}));
         add_node(&mut cluster, "a1", "a", None);
@@ -154,10 +152,9 @@ const INGRESSES: &str = "ingresses.networking.k8s.io";
 const USES: &str = "traefik.ingress.kubernetes.io/router.middlewares";
 const OPTIONS: &str = "traefik.ingress.kubernetes.io/router.tls.options";
 
-/// With the first `definitions` of Traefik's CRDs.
-fn with_definitions(is_strict: bool, definitions: usize) -> Cluster {
-    let IngressController(addon, features) = controller(IngressFeatures::default());
-    let mut cluster = Cluster::with(move |_| IngressDuty::new(addon.clone(), features).strict(is_strict).controllers());
+/// With the first `definitions` of Traefik's CRDs, and a flag under which the guards are objects.
+fn with_definitions(definitions: usize) -> Cluster {
+    let mut cluster = Cluster::with(|_| IngressDuty::new(addon(&["--core.defaultRuleSyntax=v3"]), false).controllers());
     add_node(&mut cluster, "a1", "a", None);
     for name in &RESOURCES[..definitions] {
         cluster.create(DEFINITIONS, json!({"metadata": {"name": name}}));
@@ -199,17 +196,15 @@ fn protection(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn traefiks_resources_need_the_option_and_all_definitions() {
-    for (is_strict, definitions, expected) in
-        [(false, 10, "NotOptedIn"), (true, 9, "NoDefinition 60"), (true, 10, "58")]
-    {
-        let mut cluster = with_definitions(is_strict, definitions);
+fn traefiks_resources_need_all_definitions() {
+    for (definitions, expected) in [(9, "NoDefinition 60"), (10, "58")] {
+        let mut cluster = with_definitions(definitions);
         put(&mut cluster, MIDDLEWARES, "m", json!({"spec": {"ipAllowList": {"sourceRange": ["10.0.0.1/8"]}}}));
         put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "shop-m@kubernetescrd"})));
         assert_eq!(protection(&cluster), expected);
         let template = template(&cluster).to_string();
         assert_eq!(template.contains("kubernetescrd"), expected == "58");
-        assert_eq!([K3S_LABEL.1, "BARQUE_STRICT"].map(|it| template.contains(it)), [is_strict; 2]);
+        assert_eq!([K3S_LABEL.1, "BARQUE_STRICT"].map(|it| template.contains(it)), [true; 2]);
     }
 }
 
@@ -231,7 +226,7 @@ fn a_guard_outranks_a_route_whose_restriction_is_not_enforced() {
         (json!({USES: "login@file"}), "Missing 60"),
         (json!({USES: "login"}), "Missing 60"),
     ] {
-        let mut cluster = with_definitions(true, 0);
+        let mut cluster = with_definitions(0);
         cluster.create(INGRESS_CLASSES, json!({"metadata": {"name": "other"}}));
         put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", annotations.clone()));
         assert_eq!(protection(&cluster), expected, "{annotations}");
@@ -248,7 +243,7 @@ fn a_restriction_that_plain_http_bypasses_gets_a_warning() {
         // It may redirect.
         ("websecure", json!({USES: "retry@file"}), false),
     ] {
-        let mut cluster = with_definitions(true, 0);
+        let mut cluster = with_definitions(0);
         put(&mut cluster, INGRESSES, "root", ingress("/", "Prefix", of_root.clone()));
         let restricted = json!({USES: "retry@file", ENTRY_POINTS: entry_points});
         put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", restricted));
@@ -261,8 +256,8 @@ fn a_restriction_that_plain_http_bypasses_gets_a_warning() {
 }
 
 #[test]
-fn guards_follow_a_chain_to_its_secret_and_go_with_the_option() {
-    let mut cluster = with_definitions(true, 10);
+fn guards_follow_a_chain_to_its_secret_and_go_with_the_addon() {
+    let mut cluster = with_definitions(10);
     put(&mut cluster, MIDDLEWARES, "all", json!({"spec": {"chain": {"middlewares": [{"name": "login"}]}}}));
     put(&mut cluster, MIDDLEWARES, "login", json!({"spec": {"basicAuth": {"secret": "users"}}}));
     put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "shop-all@kubernetescrd"})));
@@ -290,7 +285,7 @@ fn another_ingress_of_the_host_cannot_lift_a_restriction() {
         ),
         ("Prefix", json!({OPTIONS: "x@file"}), "Missing 60 60 x@file", "Missing 60 60"),
     ] {
-        let mut cluster = with_definitions(true, 10);
+        let mut cluster = with_definitions(10);
         put(&mut cluster, TLS_OPTIONS, "o", json!({}));
         put(&mut cluster, INGRESSES, "admin", ingress("/admin", kind, annotations));
         assert_eq!(protection(&cluster), alone);
@@ -320,7 +315,7 @@ fn an_ingress_cannot_lift_the_restriction_of_an_ingress_route() {
         (json!([admin(70), open]), json!({}), "", vec![69, 31]),
         (json!([admin(70), sibling]), json!({}), "Outranked", vec![101, 101]),
     ] {
-        let mut cluster = with_definitions(true, 10);
+        let mut cluster = with_definitions(10);
         put(&mut cluster, INGRESSES, "api", ingress("/api", "Prefix", annotations));
         put(&mut cluster, INGRESS_ROUTES, "admin", json!({"spec": {"routes": rules}}));
         assert_eq!((protection(&cluster).as_str(), route_guards(&cluster)), (gap, guards), "{rules}");
@@ -344,7 +339,7 @@ fn no_wider_route_can_lift_the_restriction_of_an_ingress() {
         (10, INGRESSES, on_host(Value::Null), "Outranked 101"),
         (10, INGRESSES, on_host(json!("b.test")), "58"),
     ] {
-        let mut cluster = with_definitions(true, definitions);
+        let mut cluster = with_definitions(definitions);
         put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "retry@file"})));
         put(&mut cluster, storage, "rival", rival.clone());
         assert_eq!(protection(&cluster), expected, "{rival}");
@@ -354,7 +349,7 @@ fn no_wider_route_can_lift_the_restriction_of_an_ingress() {
 #[test]
 fn an_ingress_that_loses_its_class_stays_guarded_until_another_controller_serves_it() {
     let status = |addresses: &[&str]| json!({"loadBalancer": {"ingress": addresses.iter().map(|ip| json!({"ip": ip})).collect::<Vec<_>>()}});
-    let mut cluster = with_definitions(true, 0);
+    let mut cluster = with_definitions(0);
     cluster.patch_status(SERVICES, NAMESPACE, NAME, status(&["10.0.0.1", "10.0.0.2"]));
     put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "retry@file"})));
     cluster.patch(INGRESSES, "shop", "admin", json!({"spec": {"ingressClassName": "typo"}}));
@@ -367,7 +362,7 @@ fn an_ingress_that_loses_its_class_stays_guarded_until_another_controller_serves
 
 #[test]
 fn a_rejected_guard_holds_up_only_its_own_route() {
-    let mut cluster = with_definitions(true, 0);
+    let mut cluster = with_definitions(0);
     put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "retry@file"})));
     put(&mut cluster, INGRESSES, "api", ingress("/api", "Prefix", json!({USES: "retry@file"})));
     assert_eq!(protection(&cluster), "54 58");
@@ -383,9 +378,7 @@ fn a_rejected_guard_holds_up_only_its_own_route() {
 }
 
 fn with_guard_file() -> Cluster {
-    let IngressController(addon, features) = controller(IngressFeatures::default());
-    let mut cluster =
-        Cluster::with(move |_| IngressDuty::new(addon.clone(), features).strict(true).guard_file(true).controllers());
+    let mut cluster = Cluster::with(|_| IngressDuty::new(addon(&[]), false).controllers());
     add_node(&mut cluster, "a1", "a", None);
     cluster
 }
@@ -430,4 +423,17 @@ fn guards_are_objects_until_no_pod_needs_them_and_external_dns_skips_them() {
     assert_eq!(after(&mut cluster, 6), "Missing 60");
     assert_eq!(after(&mut cluster, 11), "Missing");
     assert!(cluster.object(SERVICES, NAMESPACE, "traefik-guard").is_none());
+}
+
+#[test]
+fn a_traefik_without_guards_is_updated_and_guarded_while_its_pods_serve() {
+    let mut cluster = with_guard_file();
+    let current = template(&cluster);
+    let pod = json!({"containers": [{"name": NAME, "image": "t", "args": ["--ping=true"]}]});
+    let labels = json!({"app.kubernetes.io/name": NAME, MANAGED_BY.0: MANAGED_BY.1});
+    let metadata = json!({"name": "traefik-old", "namespace": NAMESPACE, "labels": labels});
+    cluster.create("pods", json!({"metadata": metadata, "spec": pod}));
+    cluster.patch(DEPLOYMENTS, NAMESPACE, NAME, json!({"spec": {"template": {"spec": pod}}}));
+    put(&mut cluster, INGRESSES, "admin", ingress("/admin", "Prefix", json!({USES: "login@file"})));
+    assert_eq!((template(&cluster), protection(&cluster).as_str()), (current, "Missing 60"));
 }

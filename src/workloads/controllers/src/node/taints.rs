@@ -21,7 +21,6 @@ pub const NO_NETWORK: &str = "node.kubernetes.io/network-unavailable";
 const TROUBLES: &[(&str, &str, &str)] = &[
     ("Ready", "False", NOT_READY),
     ("Ready", "Unknown", UNREACHABLE),
-    // A key that leaders of older versions remove too.
     (UNFIT, "True", NOT_READY),
     ("MemoryPressure", "True", "node.kubernetes.io/memory-pressure"),
     ("DiskPressure", "True", "node.kubernetes.io/disk-pressure"),
@@ -119,9 +118,10 @@ pub fn patience(pod: &Pod, taint: &Taint) -> Patience {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use barque_api::typed;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn patience_follows_the_first_matching_toleration() {

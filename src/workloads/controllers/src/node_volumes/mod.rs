@@ -35,19 +35,12 @@ const CLASS: &str = "node-local";
 /// See the module's documentation.
 pub struct NodeVolumes {
     indexes: Arc<Indexes>,
-    /// Whether the class that it creates has [`ENFORCE_SIZE`].
-    enforces_size: bool,
 }
 
 impl NodeVolumes {
     /// A controller that shares look-ups with others.
     pub fn new(indexes: Arc<Indexes>) -> Self {
-        Self { indexes, enforces_size: false }
-    }
-
-    /// Sets whether the class that it creates enforces sizes. An existing class is left alone.
-    pub fn enforcing_size(self, enforces_size: bool) -> Self {
-        Self { enforces_size, ..self }
+        Self { indexes }
     }
 }
 
@@ -88,7 +81,7 @@ impl Controller for NodeVolumes {
 
     fn reconcile(&self, context: &ReconcileContext, key: &ObjectName) -> Reconcile {
         if key.name.is_empty() {
-            return storage_class(context, self.enforces_size);
+            return storage_class(context);
         }
         if key.namespace.is_empty() {
             let Some(volume) = context.snapshot.find(VOLUMES, "", &key.name) else { return Reconcile::done() };
@@ -108,16 +101,24 @@ fn volumes_on(node: &str, snapshot: &Snapshot) -> Vec<ObjectName> {
 
 /// The class exists. It is the default one unless there was another already;
 /// later it is whatever people make of it.
-fn storage_class(context: &ReconcileContext, enforces_size: bool) -> Reconcile {
-    if context.snapshot.find(CLASSES, "", CLASS).is_some() {
-        return Reconcile::done();
+///
+/// It enforces sizes unless it says otherwise. A volume copies that when it is provisioned, so one that has outgrown
+/// its size stays writable.
+fn storage_class(context: &ReconcileContext) -> Reconcile {
+    if let Some(record) = context.snapshot.find(CLASSES, "", CLASS) {
+        let class = record.object();
+        if class.text(&["provisioner"]) != PROVISIONER || class.annotation(ENFORCE_SIZE).is_some() {
+            return Reconcile::done();
+        }
+        return Reconcile::write(patched(
+            CLASSES,
+            record,
+            json!({"metadata": {"annotations": {ENFORCE_SIZE: "true"}}}),
+        ));
     }
     let taken =
         context.snapshot.list(CLASSES, None).any(|other| other.object().annotation(DEFAULT_CLASS) == Some("true"));
-    let mut annotations = json!({DEFAULT_CLASS: if taken { "false" } else { "true" }});
-    if enforces_size {
-        annotations[ENFORCE_SIZE] = json!("true");
-    }
+    let annotations = json!({DEFAULT_CLASS: if taken { "false" } else { "true" }, ENFORCE_SIZE: "true"});
     let value = json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
         "metadata": {"name": CLASS, "annotations": annotations},

@@ -51,14 +51,14 @@ pub fn provision(
     };
     let place = context.snapshot.find(NODES, "", node);
     let directory = place.and_then(|node| node.object().annotation(DIRECTORY)).filter(|path| !path.is_empty());
-    // An earlier agent would start the Pod on an empty directory.
-    let is_too_old =
+    // Such a node would start the Pod on an empty directory.
+    let cannot_restore =
         restore.is_some() && place.is_some_and(|it| it.object().label(volume_restore::NODE_LABEL).is_none());
-    let (Some(place), Some(directory), false) = (place, directory, is_too_old) else {
+    let (Some(place), Some(directory), false) = (place, directory, cannot_restore) else {
         // The scheduler is to choose again.
         let why = if place.is_none() {
             format!("node {node:?} not found")
-        } else if is_too_old {
+        } else if cannot_restore {
             format!("node {node:?} cannot restore backups; upgrade its agent")
         } else {
             format!("node {node:?} does not offer volumes")

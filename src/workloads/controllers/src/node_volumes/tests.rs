@@ -99,9 +99,9 @@ fn a_claim_gets_no_volume_until_its_import_has_filled_it() {
 }
 
 #[test]
-fn only_new_volumes_of_a_class_that_opts_in_get_a_limit() {
+fn new_volumes_get_a_limit_unless_their_class_opts_out() {
     let mut cluster = cluster();
-    for (name, value) in [("before", Value::Null), ("after", json!("true")), ("mistyped", json!("yes"))] {
+    for (name, value) in [("before", json!("false")), ("after", Value::Null), ("mistyped", json!("yes"))] {
         cluster.patch(CLASSES, "", CLASS, json!({"metadata": {"annotations": {ENFORCE_SIZE: value}}}));
         claim(&mut cluster, name, json!({}));
         select(&mut cluster, name, "n1");

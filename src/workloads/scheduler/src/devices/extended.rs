@@ -231,9 +231,9 @@ impl Devices {
         node: &NodeInfo,
         ready_within: i64,
     ) -> Result<Option<Need>, Rejection> {
-        let Some(name) = pod.shape.extended.resources.claim() else { return Ok(None) };
+        let Some(name) = pod.shape.extended.claim() else { return Ok(None) };
         let key = ObjectName::new(Arc::clone(&pod.name.namespace), Arc::clone(name));
-        let (requests, mappings) = pod.shape.extended.resources.asked(&node.allocatable);
+        let (requests, mappings) = pod.shape.extended.asked(&node.allocatable);
         let stored = self.claim(&key);
         let Some(allocation) = self.allocation(&key) else {
             if stored.is_some() {
@@ -278,7 +278,7 @@ mod tests {
         let of = |init: Value| {
             let pod = pod("p", json!({"initContainers": init, "containers": [wants("main", 1)]}));
             let classes = vec![(Arc::from("example.com/gpu"), Arc::from("gpu"))];
-            let extended = ExtendedResources { classes, ..pod.shape.extended.resources.clone() };
+            let extended = ExtendedResources { classes, ..pod.shape.extended.clone() };
             let (requests, mappings) = extended.asked(&Resources::default());
             let count = |request: &DeviceRequest| request.exactly.as_ref().and_then(|exactly| exactly.count);
             let requests: Vec<_> = requests.iter().map(|r| format!("{}: {:?}", r.name, count(r))).collect();

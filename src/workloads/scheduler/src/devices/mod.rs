@@ -19,21 +19,19 @@ mod inventory;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use allocate::Request;
 use barque_api::k8s_openapi::api::core::v1::{ContainerExtendedResourceRequest, NodeSelector};
 use barque_api::k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 use barque_runtime::ObjectName;
-
-use crate::affinity::Namespaces;
-use crate::failure::{Causes, Missing, Rejection};
-use crate::node::NodeInfo;
-pub use crate::pod::Extended;
-use crate::pod::{NodeTerm, PodInfo};
-
-use allocate::Request;
 pub(crate) use extended::ExtendedResources;
 pub use extended::is_for_extended;
 use holdings::Holdings;
 pub use inventory::{DeviceId, Devices};
+
+use crate::affinity::Namespaces;
+use crate::failure::{Causes, Missing, Rejection};
+use crate::node::NodeInfo;
+use crate::pod::{NodeTerm, PodInfo};
 
 /// Pods that may use a claim at once.
 const MAX_USERS: usize = 256;
@@ -225,7 +223,7 @@ impl Devices {
     /// Claims that have devices which only this Pod, or nobody, waits for: if
     /// it can run nowhere with them they are better given back.
     pub fn idle_claims(&self, pod: &PodInfo) -> Vec<Arc<ResourceClaim>> {
-        let names = pod.shape.devices.iter().map(|claim| &claim.name).chain(pod.shape.extended.resources.claim());
+        let names = pod.shape.devices.iter().map(|claim| &claim.name).chain(pod.shape.extended.claim());
         let key = |name: &Arc<str>| ObjectName::new(Arc::clone(&pod.name.namespace), Arc::clone(name));
         let claims = names.filter_map(|name| self.claim(&key(name)));
         // One for extended resources is in the way also without devices.

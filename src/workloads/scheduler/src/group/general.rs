@@ -241,8 +241,8 @@ impl GeneralGroup {
                     && others()
                         .any(|other| other.shape.disks.iter().any(|used| disks.iter().any(|d| d.conflicts(used))));
                 // The rivals do not include a twin for which room is only kept.
-                let unique = &pod.shape.extended.unique;
-                let has_twin = unique.is_some() && others().any(|other| other.shape.extended.unique == *unique);
+                let unique = &pod.shape.unique;
+                let has_twin = unique.is_some() && others().any(|other| other.shape.unique == *unique);
                 (taken || has_twin).then_some(Rejection::Disk)
             }
             Plugin::NodeVolumeLimits => {
@@ -251,7 +251,8 @@ impl GeneralGroup {
             }
             Plugin::VolumeBinding => {
                 let unbound = self.needs.as_ref().and_then(|needs| needs.reject(node, &work.taken));
-                unbound.or_else(|| work.state.storage().reports.reject(&self.required, &node.name).map(Rejection::from))
+                unbound
+                    .or_else(|| work.state.storage().reports.reject(&self.required, &node.name).map(Rejection::Lacks))
             }
             Plugin::VolumeZone => self.needs.as_ref()?.reject_zone(node),
             Plugin::PodTopologySpread => {

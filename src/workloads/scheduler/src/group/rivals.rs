@@ -20,8 +20,7 @@ pub struct Rivals(Vec<Users>);
 
 impl Rivals {
     pub fn new(state: &ClusterState, pod: &PodInfo, needs: Option<&Needs>) -> Self {
-        let mut names =
-            Vec::from_iter(pod.shape.extended.unique.clone().map(|key| (Used::Unique(key), Rejection::Twin)));
+        let mut names = Vec::from_iter(pod.shape.unique.clone().map(|key| (Used::Unique(key), Rejection::Twin)));
         if let Some(needs) = needs {
             names.extend(needs.exclusive.iter().map(|claim| (Used::Claim(claim.clone()), Rejection::ClaimInUse)));
             let of_one_node = needs.of_one_node.iter().filter(|_| state.profiles().enforces_read_write_once());
@@ -48,8 +47,11 @@ impl Rivals {
     /// Why they keep the Pod off a node, if they do.
     pub fn reject(&self, slot: Slot) -> Option<Rejection> {
         let is_in_the_way = |users: &&Users| {
-            let may_share = |node: Slot| users.rejection == Rejection::ClaimOnOtherNode && node == slot;
-            users.by_node.iter().any(|(node, count)| *count > 0 && !may_share(*node))
+            // A claim that was not always kept to one node may be on several. Each of them takes further Pods, or an
+            // update of their workload could not begin.
+            let joins_a_user = users.rejection == Rejection::ClaimOnOtherNode
+                && users.by_node.get(&slot).is_some_and(|count| *count > 0);
+            !joins_a_user && users.by_node.values().any(|count| *count > 0)
         };
         self.0.iter().find(is_in_the_way).map(|users| users.rejection.clone())
     }

@@ -22,5 +22,3 @@ pub use nodes::penalty;
 pub use step::TIMEOUT;
 pub use stuck::stranded;
 pub use workload::Obstacle;
-
-pub use crate::compat::propose;

@@ -83,7 +83,7 @@ pub fn next(workload: &Workload<'_>, new: &Replica<'_>, is_target_healthy: bool,
         return Step::Undo("that node is not healthy".to_owned());
     }
     let cause = new.annotation(CAUSE);
-    // Any Pod that runs is better than one that cannot start. A leader of 0.4.0 names no cause.
+    // Any Pod that runs is better than one that cannot start.
     let is_rescue = cause == STUCK || old.outline.phase == "Pending";
     let fail = |why: String| if is_rescue { Step::Undo(why) } else { Step::Fail(why) };
     if new.has_ended() || new.outline.restarts > MAX_RESTARTS || (!is_rescue && proof::has_failed(new)) {

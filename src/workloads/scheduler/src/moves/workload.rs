@@ -201,7 +201,7 @@ impl<'a> Workload<'a> {
             || twins::tie(self.snapshot, &pod).is_some()
             || !set.text(&["spec", "template", "spec", "nodeName"]).is_empty()
             || info.shape.disks.iter().any(|disk| !disk.read_only)
-            || info.shape.extended.unique.is_some()
+            || info.shape.unique.is_some()
             || info.group.is_some()
             || replica.outline.claims_devices;
         refuse(is_irreplaceable, Obstacle::Irreplaceable)?;

@@ -138,7 +138,6 @@ impl Loop for Commands<'_> {
         }
         for Target { node, .. } in &all {
             if let Some(failure) = self.runs.get(node).and_then(|run| run.failure.as_ref()) {
-                // The subject that 0.4.0 gave this finding.
                 let subject = format!("node {node} is not");
                 pass.report_about(&subject, &format!("{subject} powered off: {failure}"));
             }
