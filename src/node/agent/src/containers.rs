@@ -121,7 +121,7 @@ impl Containers {
         // Exit codes count as errors here; if something is really wrong the start
         // fails as well.
         let _ = tokio::time::timeout(END_DEADLINE, end.next()).await;
-        self.docker.start_container(id, None).await.map_err(|error| self.failed(error))
+        self.docker.start_container(id, None).await.map(drop).map_err(|error| self.failed(error))
     }
 
     /// Lets a container stand still.

@@ -21,6 +21,7 @@ use barque_api::world::World;
 use barque_network::attachments;
 use barque_process::errors::chain;
 use barque_settings::AgentError;
+use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerUpdateBody,
@@ -30,7 +31,6 @@ use bollard::query_parameters::{
     CreateContainerOptionsBuilder, InspectContainerOptions, InspectNetworkOptions, KillContainerOptionsBuilder,
     LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
-use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
 
 pub use self::exec::ExecError;
@@ -106,12 +106,10 @@ pub(crate) fn failed(socket: &str) -> impl Fn(Error) -> AgentError {
 
 /// Connects and agrees on an API version.
 pub async fn connect(socket: &str) -> Result<Docker, AgentError> {
-    let docker = Docker::connect_with_unix(socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION).map_err(failed(socket))?;
-    let docker = docker.negotiate_version().await.map_err(failed(socket))?;
-    let version = api_version::ApiVersion::new(socket, &docker);
+    let version = api_version::ApiVersion::negotiate(socket).await.map_err(failed(socket))?;
+    let docker = api_version::unversioned_client(socket).map_err(failed(socket))?;
     Ok(docker.with_request_modifier(move |mut request| {
         version.apply(request.uri_mut());
-        registry::make_auth_url_safe(request.headers_mut());
         request
     }))
 }
@@ -348,7 +346,7 @@ impl Engine {
 
     /// Starts a container.
     pub async fn start(&self, id: &str) -> Result<(), Error> {
-        self.docker.start_container(id, None).await
+        self.docker.start_container(id, None).await.map(drop)
     }
 
     /// Sends a signal; a container that does not run is fine. Any signal ends a sandbox that is no container.
@@ -495,7 +493,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("docker.sock");
         drop(std::os::unix::net::UnixListener::bind(&socket).unwrap());
-        let docker = Docker::connect_with_unix(socket.to_str().unwrap(), TIMEOUT_SECONDS, API_DEFAULT_VERSION).unwrap();
+        let docker = api_version::unversioned_client(socket.to_str().unwrap()).unwrap();
         std::fs::remove_file(&socket).unwrap();
         let text = message(&docker.ping().await.unwrap_err());
         assert!(text.contains("(Connect): No such file or directory"), "{text}");

@@ -15,6 +15,7 @@ use barque_api::node_volumes;
 use barque_api::quantity::Quantity as Amount;
 use barque_eviction::signals::Signal;
 use barque_network::addresses::DIAL_OUT;
+use procfs::{Current as _, Meminfo};
 
 use crate::options::Options;
 use crate::quantity;
@@ -202,8 +203,7 @@ impl Pressure {
         let disk = free.is_some_and(|disk| {
             disk.blocks() > 0 && disk.blocks_available() * 100 < disk.blocks() * MIN_FREE_DISK_PERCENT
         });
-        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let memory = barque_kubelet_formats::procfs::memory_bytes(&meminfo, "MemAvailable");
+        let memory = Meminfo::current().ok().and_then(|meminfo| meminfo.mem_available);
         let memory = memory.is_some_and(|bytes| bytes < MIN_FREE_MEMORY);
         Self { memory, disk, engine: engine_silent >= ENGINE_PATIENCE, ..Self::default() }
     }

@@ -12,7 +12,7 @@ use barque_proto::v1::{
     AgentEvent, ExecInput, ExecStart, LogsRequest, PortInput, PortStart, StatusReceipt, exec_input, exec_output,
     port_input,
 };
-use bollard::query_parameters::CreateImageOptionsBuilder;
+use bollard::query_parameters::{CreateImageOptionsBuilder, InspectImageOptions};
 use bollard::{Docker, body_full};
 use futures::StreamExt as _;
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ async fn bench() -> Option<Bench> {
     // Concurrent imports of one name fail in the containerd image store.
     let lock = std::fs::File::open(BUSYBOX).expect("opens");
     lock.lock().expect("locks");
-    if docker.inspect_image(IMAGE).await.is_err() {
+    if docker.inspect_image(IMAGE, None::<InspectImageOptions>).await.is_err() {
         #[expect(clippy::disallowed_methods, reason = "the output is binary, and the test has a timeout")]
         let tar = std::process::Command::new("tar").args(["-c", "-C", "/", "bin/busybox"]).output().expect("tar runs");
         assert!(tar.status.success(), "{tar:?}");

@@ -1,6 +1,6 @@
 //! Parses a cgroup's files. See the kernel's `admin-guide/cgroup-v1` and `cgroup-v2`.
 
-use crate::procfs::{TICK_NANOS, field};
+use crate::procfs::TICK_NANOS;
 use crate::stats::{Stat, Usage};
 
 /// cgroup v1 shows "no limit" as a number near `i64::MAX`.
@@ -26,6 +26,12 @@ pub enum Detail {
 
 /// Reads a file of one cgroup by name.
 pub type Files<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The number after `key` at the start of a line.
+fn field(text: &str, key: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '))?;
+    rest.split_ascii_whitespace().next()?.parse().ok()
+}
 
 fn number(read: Files<'_>, file: &str) -> Option<u64> {
     read(file)?.trim().parse().ok()

@@ -1,7 +1,7 @@
 //! What monitoring and logging stacks expect of a kubelet, independent of the container engine.
 //!
 //! [`cgroup`] and [`procfs`] parse the kernel's files into [`stats`]. [`cadvisor`],
-//! [`resource`], [`summary`] and [`metrics`] render one endpoint each. Only [`log_links`] does I/O.
+//! [`resource`], [`summary`] and [`metrics`] render one endpoint each. Only [`log_links`] writes files.
 
 pub mod cadvisor;
 pub mod cgroup;

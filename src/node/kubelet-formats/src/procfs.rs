@@ -1,77 +1,61 @@
-//! Parses files of `/proc`. See `proc(5)`.
+//! The counters of the machine and of this process, from `/proc`. What cannot be parsed has no sample.
 
 use std::collections::BTreeMap;
 
 use barque_model::k8s_openapi::jiff::Timestamp;
+use procfs::net::{DeviceStatus, InterfaceDeviceStatus};
+use procfs::{FromBufRead as _, FromBufReadSI as _, FromRead as _, KernelStats, LoadAverage, Meminfo, PartitionEntry};
 
 use crate::stats::{Interface, Node, Stat};
 
 /// The unit of CPU times: `USER_HZ` is 100 on all supported architectures.
 pub(crate) const TICK_NANOS: u64 = 10_000_000;
 
-/// The number after `key` at the start of a line.
-pub(crate) fn field(text: &str, key: &str) -> Option<u64> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix([' ', ':']))?;
-    rest.split_ascii_whitespace().next()?.parse().ok()
-}
-
-/// A value of `meminfo`, such as `MemTotal`, in bytes.
-pub fn memory_bytes(meminfo: &str, key: &str) -> Option<u64> {
-    field(meminfo, key)?.checked_mul(1024)
-}
-
-fn numbers(text: &str) -> Vec<u64> {
-    text.split_ascii_whitespace().map_while(|number| number.parse().ok()).collect()
-}
-
 /// The machine's CPU, memory and threads. `read` takes a path below `/proc`.
 pub fn machine(read: &dyn Fn(&str) -> String) -> Node {
-    let (stat, meminfo) = (read("stat"), read("meminfo"));
-    let mut node = Node {
-        booted: field(&stat, "btime").and_then(|at| Timestamp::from_second(at as i64).ok()).unwrap_or_default(),
-        cores: stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count() as u64,
-        ..Node::default()
-    };
+    let mut node = Node::default();
     let usage = &mut node.usage;
-    let ticks = numbers(stat.strip_prefix("cpu ").unwrap_or_default());
-    if let [user, nice, system, _idle, _iowait, irq, softirq, steal, ..] = ticks[..] {
-        let (user, system) = (user + nice, system + irq + softirq);
-        usage.set(Stat::Cpu, (user + system + steal).checked_mul(TICK_NANOS));
+    if let Ok(stats) = KernelStats::from_buf_read(read("stat").as_bytes(), procfs::current_system_info()) {
+        node.booted = Timestamp::from_second(stats.btime.cast_signed()).unwrap_or_default();
+        node.cores = stats.cpu_time.len() as u64;
+        let cpu = stats.total;
+        let (user, system) = (cpu.user + cpu.nice, cpu.system + cpu.irq.unwrap_or(0) + cpu.softirq.unwrap_or(0));
+        usage.set(Stat::Cpu, (user + system + cpu.steal.unwrap_or(0)).checked_mul(TICK_NANOS));
         usage.set(Stat::CpuUser, user.checked_mul(TICK_NANOS));
         usage.set(Stat::CpuSystem, system.checked_mul(TICK_NANOS));
     }
-    let bytes = |key| memory_bytes(&meminfo, key);
-    let used = |total, free| Some(bytes(total)?.saturating_sub(bytes(free)?));
-    usage.set(Stat::MemoryLimit, bytes("MemTotal"));
-    usage.set(Stat::Memory, used("MemTotal", "MemFree"));
-    usage.set(Stat::WorkingSet, used("MemTotal", "MemAvailable"));
-    usage.set(Stat::Swap, used("SwapTotal", "SwapFree"));
-    usage.set(Stat::Rss, bytes("AnonPages"));
-    usage.set(Stat::Cache, bytes("Cached"));
-    usage.set(Stat::Threads, read("loadavg").split_once('/').and_then(|(_, rest)| numbers(rest).first().copied()));
-    let limits = ["sys/kernel/pid_max", "sys/kernel/threads-max"].into_iter().flat_map(|file| numbers(&read(file)));
-    usage.set(Stat::ThreadsMax, limits.min());
+    if let Ok(memory) = Meminfo::from_buf_read(read("meminfo").as_bytes()) {
+        usage.set(Stat::MemoryLimit, Some(memory.mem_total));
+        usage.set(Stat::Memory, Some(memory.mem_total.saturating_sub(memory.mem_free)));
+        usage.set(Stat::WorkingSet, memory.mem_available.map(|available| memory.mem_total.saturating_sub(available)));
+        usage.set(Stat::Swap, Some(memory.swap_total.saturating_sub(memory.swap_free)));
+        usage.set(Stat::Rss, memory.anon_pages);
+        usage.set(Stat::Cache, Some(memory.cached));
+    }
+    usage.set(Stat::Threads, LoadAverage::from_read(read("loadavg").as_bytes()).ok().map(|load| load.max.into()));
+    let limits = ["sys/kernel/pid_max", "sys/kernel/threads-max"].map(|file| read(file).trim().parse::<u64>());
+    usage.set(Stat::ThreadsMax, limits.into_iter().flatten().min());
     node
 }
 
-/// The interfaces in `net/dev`, without loopback.
+/// The interfaces in `net/dev`, without loopback. They keep the kernel's order, because the first is the default.
 pub fn interfaces(text: &str) -> Vec<Interface> {
-    let parse = |line: &str| {
-        let (name, counters) = line.trim_start().split_once(':').filter(|(name, _)| *name != "lo")?;
-        let counters = numbers(counters);
-        let (received, sent) = (*counters.first_chunk()?, *counters.get(8..)?.first_chunk()?);
-        Some(Interface { name: name.to_owned(), received, sent })
+    let Ok(InterfaceDeviceStatus(mut devices)) = InterfaceDeviceStatus::from_buf_read(text.as_bytes()) else {
+        return Vec::new();
     };
-    text.lines().filter_map(parse).collect()
+    let names = text.lines().filter_map(|line| Some(line.split_once(':')?.0.trim())).filter(|name| *name != "lo");
+    let interface = |device: DeviceStatus| Interface {
+        name: device.name,
+        received: [device.recv_bytes, device.recv_packets, device.recv_errs, device.recv_drop],
+        sent: [device.sent_bytes, device.sent_packets, device.sent_errs, device.sent_drop],
+    };
+    names.filter_map(|name| devices.remove(name)).map(interface).collect()
 }
 
 /// The devices in `partitions`, by `major:minor`.
 pub fn devices(text: &str) -> BTreeMap<String, String> {
-    let parse = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        [major, minor, _, name] => Some((format!("{major}:{minor}"), format!("/dev/{name}"))),
-        _ => None,
-    };
-    text.lines().skip(1).filter_map(parse).collect()
+    let entries = Vec::<PartitionEntry>::from_buf_read(text.as_bytes()).unwrap_or_default();
+    entries.iter().map(|entry| (format!("{}:{}", entry.major, entry.minor), format!("/dev/{}", entry.name))).collect()
 }
 
 /// What the agent itself uses.
@@ -82,15 +66,13 @@ pub struct Process {
     pub(crate) resident_bytes: u64,
 }
 
-/// This process. `read` takes a path below `/proc`.
-pub fn process(read: &dyn Fn(&str) -> String) -> Option<Process> {
-    let stat = read("self/stat");
-    // Field 2 is the program's name, which may contain anything.
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let nanos = |number: usize| rest.split(' ').nth(number - 3)?.parse::<u64>().ok()?.checked_mul(TICK_NANOS);
+/// This process.
+pub fn process() -> Option<Process> {
+    let own = procfs::process::Process::myself().ok()?;
+    let stat = own.stat().ok()?;
     Some(Process {
-        cpu_nanos: nanos(14)? + nanos(15)?,
-        start_seconds: field(&read("stat"), "btime")? + nanos(22)? / 1_000_000_000,
-        resident_bytes: field(&read("self/status"), "VmRSS")? * 1024,
+        cpu_nanos: (stat.utime + stat.stime).checked_mul(TICK_NANOS)?,
+        start_seconds: procfs::boot_time_secs().ok()? + stat.starttime / procfs::ticks_per_second(),
+        resident_bytes: own.status().ok()?.vmrss? * 1024,
     })
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cgroup::{self, Detail};
 use crate::recorder::Recorder;
-use crate::stats::{Container, Filesystem, Node, Pod, PodRef, Usage, Volume};
+use crate::stats::{Container, Filesystem, Node, Pod, PodRef, Stat, Usage, Volume};
 use crate::{cadvisor, metrics, procfs, resource, summary};
 
 const V1: &[(&str, &str)] = &[
@@ -39,9 +39,15 @@ const V2: &[(&str, &str)] = &[
     ("io.stat", "8:0 rbytes=10 wbytes=20 rios=1 wios=2 dbytes=0 dios=0\n"),
 ];
 const PROC: &[(&str, &str)] = &[
-    ("stat", "cpu  100 20 30 4000 500 6 7 8 90 9\ncpu0 1 2 3 4 5 6 7 8 9 10\nbtime 2\n"),
-    ("meminfo", "MemTotal:       1000 kB\nMemFree:        100 kB\nMemAvailable:   400 kB\n"),
+    ("stat", "cpu  100 20 30 4000 500 6 7 8 90 9\ncpu0 1 2 3 4 5 6 7 8 9 10\nctxt 1\nbtime 2\nprocesses 1\n"),
+    ("meminfo", MEMINFO),
 ];
+const MEMINFO: &str = "MemTotal:       1000 kB\nMemFree:        100 kB\nMemAvailable:   400 kB\n\
+    Buffers: 0 kB\nCached: 0 kB\nSwapCached: 0 kB\nActive: 0 kB\nInactive: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n\
+    Dirty: 0 kB\nWriteback: 0 kB\nMapped: 0 kB\nSlab: 0 kB\nCommitted_AS: 0 kB\n\
+    VmallocTotal: 0 kB\nVmallocUsed: 0 kB\nVmallocChunk: 0 kB\n";
+const NET_DEV: &str = "Inter-| Receive\n face |bytes\n    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n  \
+    eth0: 11 2 3 4 0 0 0 0 55 6 7 8 0 0 0 0\n";
 
 fn files(all: &[(&str, &str)]) -> impl Fn(&str) -> Option<String> {
     |name| all.iter().find(|(file, _)| *file == name).map(|(_, text)| (*text).to_owned())
@@ -64,7 +70,7 @@ fn node() -> Node {
         usage: Usage::sum(&containers),
         sandbox: Some(Container::default()),
         containers,
-        network: procfs::interfaces(" face |bytes\n lo: 1 1 0 0 0 0 0 0 1 1 0 0\n eth0:11 2 3 4 0 0 0 0 55 6 7 8 0\n"),
+        network: procfs::interfaces(NET_DEV),
         volumes: vec![claim.clone(), claim, Volume { ephemeral: true, filesystem: disk(4), ..Volume::default() }],
     };
     Node {
@@ -91,6 +97,22 @@ fn both_cgroup_versions_give_the_same_usage() {
         assert_eq!(cgroup::v1(&files(V1), detail).unwrap(), cgroup::v2(&files(V2), detail).unwrap());
         assert_eq!(cgroup::v1(&files(&[]), detail).or(cgroup::v2(&files(&[]), detail)), None);
     }
+}
+
+#[test]
+fn interfaces_keep_the_kernels_order() {
+    let more = ["wlan0", "br0"].map(|name| [name, ":", &" 0".repeat(16), "\n"].concat()).concat();
+    let names: Vec<String> = procfs::interfaces(&format!("{NET_DEV}{more}")).into_iter().map(|it| it.name).collect();
+    assert_eq!(names, ["eth0", "wlan0", "br0"]);
+}
+
+#[test]
+fn the_running_kernels_files_are_understood() {
+    let node = procfs::machine(&|name| std::fs::read_to_string(format!("/proc/{name}")).unwrap());
+    for stat in [Stat::Cpu, Stat::WorkingSet, Stat::Threads, Stat::ThreadsMax] {
+        assert!(node.usage.get(stat).is_some());
+    }
+    assert!(procfs::process().is_some_and(|own| own.resident_bytes > 0));
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! The mount table, as `proc_pid_mountinfo(5)` describes it.
+//!
+//! The crate `procfs` cannot read it: it leaves paths escaped, and fails for the whole table if one is not UTF-8.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};

@@ -18,6 +18,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::machine::UNFIT;
 use barque_process::tick::sleep;
 use bollard::Docker;
+use bollard::query_parameters::InspectImageOptions;
 use futures::future::join_all;
 use nix::sys::stat::{major, minor};
 use nix::sys::statvfs::fstatvfs;
@@ -235,7 +236,11 @@ impl RuntimeTest {
     }
 
     async fn looks_up_images(&self) -> bool {
-        self.docker.inspect_image(PROBE_IMAGE).await.err().is_none_or(|error| is_status(&error, 404))
+        self.docker
+            .inspect_image(PROBE_IMAGE, None::<InspectImageOptions>)
+            .await
+            .err()
+            .is_none_or(|error| is_status(&error, 404))
     }
 
     /// If containerd is stopped, dockerd leaves it out of the response.

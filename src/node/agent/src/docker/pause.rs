@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bollard::query_parameters::CreateImageOptionsBuilder;
+use bollard::query_parameters::{CreateImageOptionsBuilder, InspectImageOptions};
 use bollard::{Docker, body_full};
 use futures::StreamExt as _;
 
@@ -89,7 +89,12 @@ pub async fn ensure(docker: &Docker, architecture: &str) -> Result<(), PauseErro
 /// The image's ID, after [`ensure`]. Sandboxes are created by it: each list of containers resolves the
 /// image of those that were created by name, which takes milliseconds in the containerd image store.
 pub(super) async fn id(docker: &Docker, architecture: &str) -> Result<String, PauseError> {
-    let inspect = || async { docker.inspect_image(IMAGE).await.map(|it| it.id.unwrap_or_else(|| IMAGE.to_owned())) };
+    let inspect = || async {
+        docker
+            .inspect_image(IMAGE, None::<InspectImageOptions>)
+            .await
+            .map(|it| it.id.unwrap_or_else(|| IMAGE.to_owned()))
+    };
     // Concurrent imports fail in the containerd image store, and leave untagged copies in both stores.
     static IMPORT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     if let Ok(id) = inspect().await {
@@ -114,7 +119,7 @@ pub(super) async fn id(docker: &Docker, architecture: &str) -> Result<String, Pa
     while let Some(answer) = answers.next().await {
         // Another agent on the same engine may have been faster.
         if let Err(error) = answer
-            && docker.inspect_image(IMAGE).await.is_err()
+            && docker.inspect_image(IMAGE, None::<InspectImageOptions>).await.is_err()
         {
             return Err(error.into());
         }

@@ -1,15 +1,22 @@
-//! Puts the negotiated `/v1.xx` in front of request paths. bollard 0.21 drops it,
-//! and Docker has deprecated calls without one.
+//! Puts the negotiated `/v1.xx` in front of request paths. A bollard client would keep its version
+//! for ever, but the agent outlives upgrades of the engine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bollard::errors::Error;
-use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker};
+use bollard::{ClientVersion, Docker};
 use parking_lot::Mutex;
 use tonic::transport::Uri;
 
-/// Longest wait for the engine's version.
-const TIMEOUT_SECONDS: u64 = 30;
+/// Longest wait for the engine's version when the agent subscribes again.
+const RENEGOTIATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A client whose requests name no version.
+pub fn unversioned_client(socket: &str) -> Result<Docker, Error> {
+    let host = format!("unix://{}", socket.strip_prefix("unix://").unwrap_or(socket));
+    Ok(Docker::connect_with_host(&host)?.with_timeout(Duration::from_secs(super::TIMEOUT_SECONDS)))
+}
 
 /// The API version agreed with the engine at a socket.
 pub struct ApiVersion {
@@ -18,9 +25,10 @@ pub struct ApiVersion {
 }
 
 impl ApiVersion {
-    /// Starts from the version that `docker` has negotiated.
-    pub fn new(socket: &str, docker: &Docker) -> Arc<Self> {
-        Arc::new(Self { socket: socket.to_owned(), version: Mutex::new(docker.client_version()) })
+    /// Agrees on a version with the engine.
+    pub async fn negotiate(socket: &str) -> Result<Arc<Self>, Error> {
+        let version = unversioned_client(socket)?.negotiate_version().await?.client_version();
+        Ok(Arc::new(Self { socket: socket.to_owned(), version: Mutex::new(version) }))
     }
 
     /// Adds the version to a request.
@@ -30,7 +38,7 @@ impl ApiVersion {
         if uri.path() == "/events" && !uri.query().is_some_and(|query| query.contains("until=")) {
             let this = Arc::clone(self);
             tokio::spawn(async move {
-                if let Err(error) = this.negotiate().await {
+                if let Err(error) = this.renegotiate().await {
                     tracing::debug!(%error, "cannot negotiate the engine's API version");
                 }
             });
@@ -40,8 +48,8 @@ impl ApiVersion {
         }
     }
 
-    async fn negotiate(&self) -> Result<(), Error> {
-        let docker = Docker::connect_with_unix(&self.socket, TIMEOUT_SECONDS, API_DEFAULT_VERSION)?;
+    async fn renegotiate(&self) -> Result<(), Error> {
+        let docker = unversioned_client(&self.socket)?.with_timeout(RENEGOTIATION_TIMEOUT);
         let version = docker.negotiate_version().await?.client_version();
         *self.version.lock() = version;
         Ok(())
@@ -49,7 +57,7 @@ impl ApiVersion {
 }
 
 fn prefixed(uri: &Uri, version: ClientVersion) -> Option<Uri> {
-    let path = uri.path_and_query().filter(|path| !path.path().starts_with("/v1."))?;
+    let path = uri.path_and_query()?;
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(format!("/v{}.{}{path}", version.major_version, version.minor_version).parse().ok()?);
     Uri::from_parts(parts).ok()
@@ -57,8 +65,6 @@ fn prefixed(uri: &Uri, version: ClientVersion) -> Option<Uri> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use bollard::query_parameters::EventsOptions;
     use futures::StreamExt as _;
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

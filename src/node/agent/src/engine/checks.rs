@@ -49,7 +49,7 @@ impl Transport {
             None => self.connect().await?,
         };
         let mut request = request.map(|_| Empty::new());
-        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        *request.uri_mut() = without_version(request.uri()).unwrap_or_default();
         request.headers_mut().insert(HOST, HeaderValue::from_static("docker"));
         let response = sender.send_request(request).await?;
         *self.idle.lock() = Some((socket, sender));
@@ -61,6 +61,12 @@ impl Transport {
         tokio::spawn(connection);
         Ok(sender)
     }
+}
+
+/// The path and query, without the `/v1.xx` that bollard puts in front for a custom transport.
+fn without_version(uri: &Uri) -> Option<Uri> {
+    let versioned = uri.path_and_query()?.as_str().strip_prefix("/v")?;
+    versioned.get(versioned.find('/')?..)?.parse().ok()
 }
 
 #[cfg(test)]

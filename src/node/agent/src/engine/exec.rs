@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bollard::errors::Error;
-use bollard::exec::{CreateExecOptions, StartExecResults};
+use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use futures::StreamExt as _;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -127,7 +127,9 @@ fn is_engine_error(code: i64, output: &[u8]) -> bool {
 }
 
 async fn finish(engine: &Engine, exec: &str, output: &mut Vec<u8>) -> Result<i64, Error> {
-    if let StartExecResults::Attached { output: mut chunks, .. } = engine.docker.start_exec(exec, None).await? {
+    if let StartExecResults::Attached { output: mut chunks, .. } =
+        engine.docker.start_exec(exec, Some(StartExecOptions::default())).await?
+    {
         while let Some(chunk) = chunks.next().await {
             let room = MAX_OUTPUT - output.len();
             output.extend(chunk?.as_ref().iter().take(room));

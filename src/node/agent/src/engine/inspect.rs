@@ -7,7 +7,7 @@ use std::io;
 
 use bollard::errors::Error;
 use bollard::models::{ContainerConfig, ContainerCreateBody, HostConfig, ImageInspect};
-use bollard::query_parameters::InspectContainerOptions;
+use bollard::query_parameters::{InspectContainerOptions, InspectImageOptions};
 use serde_json::{Map, Value};
 
 use super::{Engine, message};
@@ -15,7 +15,7 @@ use super::{Engine, message};
 impl Engine {
     /// An image that Docker fails to describe has no platform here, so that no other node asks for a copy of it.
     pub(crate) async fn inspect_image(&self, name: &str) -> Result<ImageInspect, Error> {
-        let error = match self.docker.inspect_image(name).await {
+        let error = match self.docker.inspect_image(name, None::<InspectImageOptions>).await {
             Ok(image) => return Ok(image),
             Err(error) => error,
         };

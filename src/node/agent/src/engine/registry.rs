@@ -17,7 +17,6 @@ use bollard::{Docker, body_try_stream};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use reqwest::header::HeaderMap;
 
 use super::{Engine, message, time};
 
@@ -188,17 +187,6 @@ fn for_engine(image: &Reference, credentials: Option<&Credentials>) -> Option<Do
         serveraddress: given(image.server()),
         ..DockerCredentials::default()
     })
-}
-
-/// bollard writes credentials in standard base64. The engine wants the URL-safe alphabet,
-/// and otherwise pulls anonymously.
-pub fn make_auth_url_safe(headers: &mut HeaderMap) {
-    if let Some(value) = headers.get_mut("x-registry-auth")
-        && let Ok(safe) = value.to_str().unwrap_or_default().replace('+', "-").replace('/', "_").parse()
-    {
-        *value = safe;
-        value.set_sensitive(true);
-    }
 }
 
 /// `imageID` of a container's status: a digest to pull by, preferably in the repository that the Pod names.

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use barque_eviction::signals::{Observation, Signal};
-use barque_kubelet_formats::procfs::memory_bytes;
 use nix::sys::statvfs::statvfs;
+use procfs::sys::kernel::{pid_max, threads_max};
+use procfs::{Current as _, LoadAverage, Meminfo};
 
 use crate::cgroups::Group;
-use crate::node::line_of;
 use crate::options::Options;
 
 pub struct Sensors {
@@ -80,20 +80,19 @@ fn disk(dir: &Path, bytes: Signal, inodes: Signal) -> Vec<Observation> {
 
 /// What the machine has left, or the Pods' cgroup if that is less.
 fn memory(pods: Option<&Group>) -> Option<Observation> {
-    let meminfo = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let meminfo = Meminfo::current().ok()?;
     // Caches outlive their Pod, so evicting for them would empty the node.
     let of_pods = pods.and_then(|pods| Some(pods.memory_limit()?.saturating_sub(pods.unreclaimable_memory()?)));
-    let available = memory_bytes(&meminfo, "MemAvailable")?.min(of_pods.unwrap_or(u64::MAX));
-    Some(Observation { signal: Signal::Memory, available, capacity: memory_bytes(&meminfo, "MemTotal")? })
+    let available = meminfo.mem_available?.min(of_pods.unwrap_or(u64::MAX));
+    Some(Observation { signal: Signal::Memory, available, capacity: meminfo.mem_total })
 }
 
 /// As [`memory`]. Each thread takes a process id.
 fn pids(pods: Option<&Group>) -> Option<Observation> {
     let observe =
         |capacity: u64, used| Observation { signal: Signal::Pids, available: capacity.saturating_sub(used), capacity };
-    let limits = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"];
-    let limit = limits.into_iter().filter_map(|path| line_of(path).parse::<u64>().ok()).min()?;
-    let threads: u64 = line_of("/proc/loadavg").split_once('/')?.1.split(' ').next()?.parse().ok()?;
+    let limit = u64::from(pid_max().map(i32::unsigned_abs).into_iter().chain(threads_max()).min()?);
+    let threads = u64::from(LoadAverage::current().ok()?.max);
     let of_pods = pods.and_then(|pods| Some(observe(pods.read("pids.max")?.trim().parse().ok()?, pods.pids()?)));
     of_pods.into_iter().chain([observe(limit, threads)]).min_by_key(|observation| observation.available)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::Volume;
 use barque_api::volume_dumps::{COMMANDS_VOLUME as VOLUME, RESTORE_COMMAND};
 use bollard::container::LogOutput;
-use bollard::exec::StartExecResults;
+use bollard::exec::{StartExecOptions, StartExecResults};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -184,7 +184,9 @@ pub(super) async fn output(
     scratch: &Path,
 ) -> Result<BoxStream<'static, Result<Bytes, String>>, TaskError> {
     let id = create(engine, container, command, scratch).await?;
-    let StartExecResults::Attached { output, .. } = engine.docker.start_exec(&id, None).await? else {
+    let StartExecResults::Attached { output, .. } =
+        engine.docker.start_exec(&id, Some(StartExecOptions::default())).await?
+    else {
         return Err(TaskError::Refused(format!("the output of {COMMAND} cannot be read")));
     };
     let note = failure_note(command);

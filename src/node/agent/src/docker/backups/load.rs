@@ -7,7 +7,7 @@ use std::time::Duration;
 use barque_api::volume_dumps::RESTORE_COMMAND;
 use barque_backup::restic::{Backup, Restic};
 use barque_proto::v1::{BackupJobState, BackupTask, LoadJob};
-use bollard::exec::{CreateExecOptions, StartExecResults};
+use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use futures::StreamExt as _;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
@@ -74,7 +74,9 @@ async fn feed(
     backup: &Backup,
     kept: &mut Input,
 ) -> Result<(), TaskError> {
-    let StartExecResults::Attached { mut output, input } = engine.docker.start_exec(exec, None).await? else {
+    let StartExecResults::Attached { mut output, input } =
+        engine.docker.start_exec(exec, Some(StartExecOptions::default())).await?
+    else {
         return Err(TaskError::Refused(format!("{RESTORE_COMMAND} cannot be given any input")));
     };
     let (input, (sender, mut chunks)) = (kept.insert(input), mpsc::channel::<bytes::Bytes>(1));

@@ -135,7 +135,7 @@ impl DockerRuntime {
             version: crate::node::KUBELET_VERSION,
             desired_pods: self.monitored_pods().len() as u64,
             containers: [created, exited, running],
-            process: procfs::process(&sample::proc_file),
+            process: procfs::process(),
             open_files: std::fs::read_dir("/proc/self/fd").ok().map(|all| all.count() as u64),
         }
     }

@@ -22,7 +22,7 @@ const MAX_ENGINE_REQUESTS: usize = 8;
 const VIRTUAL_INTERFACES: [&str; 6] = ["bqp", "bqv", "veth", "docker", "cali", "lxc"];
 
 /// A file below `/proc`; empty if it is unreadable.
-pub fn proc_file(name: &str) -> String {
+fn proc_file(name: &str) -> String {
     std::fs::read_to_string(format!("/proc/{name}")).unwrap_or_default()
 }
 

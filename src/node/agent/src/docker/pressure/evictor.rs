@@ -6,10 +6,10 @@ use std::time::Duration;
 use barque_eviction::pods;
 use barque_eviction::signals::{Condition, Signal};
 use barque_eviction::thresholds::Breach;
-use barque_kubelet_formats::procfs::memory_bytes;
 use barque_process::tick;
 use bollard::errors::Error;
 use futures::{StreamExt as _, TryStreamExt as _};
+use procfs::process::Process;
 use tokio::time::{Instant, sleep};
 
 use super::{Manager, PERIOD, POLL};
@@ -171,7 +171,7 @@ impl Manager {
 /// Without the memory controller, the anonymous memory of the processes stands in. If every Pod counted as
 /// empty, the one that exhausts the node could be the last to go.
 fn memory_of(group: &Group) -> Option<u64> {
-    let anonymous = |pid: u32| memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon");
+    let anonymous = |pid: u32| Process::new(pid.cast_signed()).ok()?.status().ok()?.rssanon?.checked_mul(1024);
     group.working_set().or_else(|| group.processes().into_iter().filter_map(anonymous).reduce(u64::saturating_add))
 }
 

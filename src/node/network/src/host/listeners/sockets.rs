@@ -2,20 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader};
-use std::net::IpAddr;
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use procfs::net::{TcpNetEntries, UdpNetEntries, UdpState};
+use procfs::process::{FDTarget, all_processes};
+use procfs::{FromBufReadSI as _, ProcResult, current_system_info};
 use tokio::time::Instant;
 
 use super::{Owner, plain};
 use crate::NetworkError;
 use crate::records::Protocol;
 
-/// States in the kernel's tables: `TCP_LISTEN`, and `TCP_CLOSE`, which a UDP socket has until it connects.
+/// `TCP_LISTEN` in the kernel's tables.
 const LISTENING: &str = "0A";
-const UNCONNECTED: &str = "07";
 /// How long an unconnected UDP socket must last to count, from each port upwards. Until then it may be a
 /// client's. Resolvers choose among all unprivileged ports, and other clients get an ephemeral one.
 const UDP_MIN_AGES: [(u16, Duration); 2] = [(32_768, Duration::from_mins(1)), (1_024, Duration::from_secs(3))];
@@ -134,51 +136,47 @@ fn read_table(protocol: Protocol) -> Result<BTreeSet<Entry>, NetworkError> {
             Err(error) if error.kind() == io::ErrorKind::NotFound && table.ends_with('6') => continue,
             opened => opened.map_err(|error| NetworkError::file(&path, error))?,
         };
-        for line in BufReader::new(file).lines().skip(1) {
-            match parse(protocol, &line.map_err(|error| NetworkError::file(&path, error))?) {
-                Some(entry) => {
-                    entries.insert(entry);
-                }
-                // Listeners come first (the kernel's `proc_net_tcp.rst`), and a busy server has many connections.
-                None if protocol == Protocol::Tcp => break,
-                None => {}
-            }
-        }
+        entries.extend(parse(protocol, BufReader::new(file)).map_err(|error| NetworkError::file(&path, error))?);
     }
     Ok(entries)
 }
 
-/// `None` for a socket that has a peer.
-fn parse(protocol: Protocol, line: &str) -> Option<Entry> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
-    if state != if protocol == Protocol::Tcp { LISTENING } else { UNCONNECTED } {
-        return None;
+/// The sockets of a table that have no peer.
+fn parse(protocol: Protocol, table: impl BufRead) -> ProcResult<Vec<Entry>> {
+    let entry =
+        |local: SocketAddr, inode| Entry { protocol, address: local.ip().to_canonical(), port: local.port(), inode };
+    if protocol != Protocol::Tcp {
+        let UdpNetEntries(sockets) = UdpNetEntries::from_buf_read(table, current_system_info())?;
+        let unconnected = sockets.iter().filter(|socket| socket.state == UdpState::Close);
+        return Ok(unconnected.map(|socket| entry(socket.local_address, socket.inode)).collect());
     }
-    let (words, port) = local.split_once(':')?;
-    // The address is printed in 32-bit words of the machine's byte order.
-    let mut bytes: Vec<u8> = Vec::new();
-    for start in (0..words.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    // Listeners come first (the kernel's `proc_net_tcp.rst`), and a busy server has many connections.
+    let mut head = Vec::new();
+    for line in table.lines() {
+        let line = line?;
+        if !head.is_empty() && line.split_whitespace().nth(3) != Some(LISTENING) {
+            break;
+        }
+        head.push(line);
     }
-    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
-        Ok(v4) => IpAddr::from(v4),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?).to_canonical(),
-    };
-    Some(Entry { protocol, address, port: u16::from_str_radix(port, 16).ok()?, inode: inode.parse().ok()? })
+    let TcpNetEntries(sockets) = TcpNetEntries::from_buf_read(head.join("\n").as_bytes(), current_system_info())?;
+    Ok(sockets.iter().map(|socket| entry(socket.local_address, socket.inode)).collect())
 }
 
 /// Processes end meanwhile, and only root may inspect all. Their sockets still count, without a name.
 fn find_processes(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Process> {
-    let listed = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut pids: Vec<u32> = listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    let mut pids: Vec<i32> = all_processes().into_iter().flatten().flatten().map(|process| process.pid).collect();
     // A parent comes before its workers, but systemd also holds the sockets of the services that it activates.
     pids.sort_by_key(|pid| (*pid == 1, *pid));
     let mut found = BTreeMap::new();
-    for pid in pids {
-        for descriptor in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
-            let inode = socket_inode(&descriptor.path()).filter(|it| inodes.contains(it) && !found.contains_key(it));
-            found.extend(inode.and_then(|inode| Some((inode, describe(pid)?))));
+    for process in pids.into_iter().flat_map(procfs::process::Process::new) {
+        for descriptor in process.fd().into_iter().flatten().flatten() {
+            if let FDTarget::Socket(inode) = descriptor.target
+                && inodes.contains(&inode)
+                && !found.contains_key(&inode)
+            {
+                found.extend(describe(&process).map(|described| (inode, described)));
+            }
         }
         if found.len() == inodes.len() {
             break;
@@ -187,20 +185,17 @@ fn find_processes(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Process> {
     found
 }
 
-fn socket_inode(descriptor: &Path) -> Option<u64> {
-    fs::read_link(descriptor).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
-}
-
-fn describe(pid: u32) -> Option<Process> {
-    let read = |file: &str| Some(String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned());
-    let name = plain(read("comm")?.trim_end());
-    let is_barque = pid == std::process::id() || name.starts_with(PROGRAM);
-    Some(Process { name, container: read("cgroup").as_deref().and_then(container_id), is_barque })
+fn describe(process: &procfs::process::Process) -> Option<Process> {
+    let name = plain(&process.stat().ok()?.comm);
+    let is_barque = process.pid.cast_unsigned() == std::process::id() || name.starts_with(PROGRAM);
+    let cgroups = process.cgroups().map(|cgroups| cgroups.0).unwrap_or_default();
+    let container = cgroups.iter().rev().find_map(|cgroup| container_id(&cgroup.pathname));
+    Some(Process { name, container, is_barque })
 }
 
 /// Docker names a container's cgroup `ID` or `docker-ID.scope`. The last one is the innermost.
-fn container_id(cgroups: &str) -> Option<String> {
-    cgroups.rsplit(|c: char| !c.is_ascii_hexdigit()).find(|word| word.len() == CONTAINER_ID_LENGTH).map(str::to_owned)
+fn container_id(cgroup: &str) -> Option<String> {
+    cgroup.rsplit(|c: char| !c.is_ascii_hexdigit()).find(|word| word.len() == CONTAINER_ID_LENGTH).map(str::to_owned)
 }
 
 #[cfg(test)]
@@ -220,7 +215,8 @@ mod tests {
             (Protocol::Udp, "0100000A:9C40", "01", None),
         ] {
             let line = format!("  0: {local} 00000000:0000 {state} 00000000:00000000 00:00000000 00000000 0 0 130 1");
-            let found = parse(protocol, &line).map(|entry| format!("{} {}", entry.address, entry.port));
+            let entries = parse(protocol, format!("header\n{line}\n").as_bytes()).unwrap();
+            let found = entries.first().map(|entry| format!("{} {}", entry.address, entry.port));
             assert_eq!(found.as_deref(), expected, "{line}");
         }
     }
@@ -251,9 +247,9 @@ mod tests {
     #[test]
     fn a_process_is_in_the_container_that_its_cgroup_names() {
         let id = "ab".repeat(32);
-        for path in [format!("0::/system.slice/docker-{id}.scope\n"), format!("4:cpu:/docker/{id}\n0::/\n")] {
+        for path in [format!("/system.slice/docker-{id}.scope"), format!("/docker/{id}")] {
             assert_eq!(container_id(&path).as_ref(), Some(&id));
         }
-        assert_eq!(container_id("0::/system.slice/nginx.service\n"), None);
+        assert_eq!(container_id("/system.slice/nginx.service"), None);
     }
 }
