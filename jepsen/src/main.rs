@@ -100,8 +100,7 @@ struct RunOptions {
     /// Nodes with real containers, if there is Docker.
     #[arg(long, default_value_t = 3)]
     docker_nodes: u32,
-    /// Runs a mixed cluster: every second master and agent starts on this binary of an
-    /// earlier release, which must support feature level 3.
+    /// Runs a mixed cluster: every second master and agent starts on this binary of the last release.
     #[arg(long, value_name = "PATH", value_parser = binary)]
     previous: Option<PathBuf>,
     /// Clients of each workload.

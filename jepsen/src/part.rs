@@ -237,9 +237,7 @@ impl Part {
                         if keeps_endpoints {
                             found.extend(endpoints::check(&log));
                         } else {
-                            println!(
-                                "endpoints were not checked: their agent was hit, or an earlier release may have led"
-                            );
+                            println!("endpoints were not checked: their agent was hit");
                         }
                     }
                     Ok(log) => found.extend(rollout::check(&log)),

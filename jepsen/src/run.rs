@@ -224,11 +224,10 @@ impl Course<'_> {
         Ok(last.is_ok())
     }
 
-    /// Whether a Service must keep its endpoints under these faults. Earlier releases do not promise that.
+    /// Whether a Service must keep its endpoints under these faults.
     fn keeps_endpoints(&self, events: &[Event]) -> bool {
-        let is_upgraded = self.plan.possible().contains(&Scenario::Upgrade) && process::previous_barque().is_some();
         let (nodes, docker) = (self.plan.nodes as usize, self.cluster.docker_agents().len());
-        self.plan.previous.is_none() && !is_upgraded && !endpoints::is_excused(events, nodes, docker)
+        !endpoints::is_excused(events, nodes, docker)
     }
 
     /// One part of the run; whether there is anything to go on with.

@@ -37,7 +37,7 @@ const MOUNTS_NAMESPACES_SINCE: u32 = 24;
 /// The first one whose default is the containerd image store.
 const CONTAINERD_STORE_SINCE: u32 = 29;
 
-/// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs. Version 0.1.0 rejects it.
+/// A [`Plan::agent_config`] for fencing with the hosts' emulated watchdogs.
 pub fn fencing_config(lease: Duration) -> String {
     let (lease, timeout) = (lease.as_secs(), WATCHDOG_TIMEOUT.as_secs());
     format!("fencing: {{watchdog: {WATCHDOG}, watchdogTimeoutSeconds: {timeout}, leaseSeconds: {lease}}}")
@@ -109,7 +109,7 @@ pub struct Plan {
     pub program: Option<PathBuf>,
     /// Environment variables of all masters and agents.
     pub environment: Vec<(&'static str, &'static str)>,
-    /// Whether the hosts have [data disks](Bed::start_with_data_disks), which disk faults need.
+    /// Whether the hosts have [data disks](BedOptions::data_disks), which disk faults need.
     pub data_disks: bool,
     /// Whether the hosts run the machine's own `dockerd`, which is 20.10 on Debian 12, instead of `$BARQUE_DOCKERD`.
     /// Pods get sandbox containers even if it is newer. Not with data disks or systemd.
@@ -224,14 +224,15 @@ impl Hosts {
             let name = format!("h{number}");
             HostSpec { zone: zone(&name), name, docker: role.has_docker() }
         });
-        let options = BedOptions { hosts: specs.collect(), routed: plan.routed, ..BedOptions::default() };
-        let bed = match (plan.data_disks, with_systemd) {
-            (true, _) => Bed::start_with_data_disks(options, with_systemd),
-            (false, true) => Bed::start_with_systemd(options),
-            (false, false) if plan.old_docker => Bed::start_with_dockerd(options, "dockerd".into()),
-            (false, false) => Bed::start(options),
+        let options = BedOptions {
+            hosts: specs.collect(),
+            routed: plan.routed,
+            systemd: with_systemd,
+            data_disks: plan.data_disks,
+            dockerd: plan.old_docker.then(|| "dockerd".into()),
+            ..BedOptions::default()
         };
-        let bed = bed.expect("the hosts boot");
+        let bed = Bed::start(options).expect("the hosts boot");
         bed.load_images(&[docker::IMAGE]).expect("the test image loads");
         let program = plan.program.clone().unwrap_or_else(process::barque);
         let hosts =
@@ -256,9 +257,9 @@ impl Hosts {
             let token = self.barque("h1", &["cluster", "token", "create", "--role", role]).await.ok();
             self.barque(host, &[&[join, token.trim(), "--server", &server][..], &identity[..]].concat()).await.ok();
         }
-        // On an older Docker the agent must fall back by itself. Version 0.3.0 would reject `false`.
+        // On an older Docker the agent must fall back by itself.
         if daemon == Daemon::Agent && self.plan.old_docker && self.docker_major(host).await >= MOUNTS_NAMESPACES_SINCE {
-            self.configure(host, daemon, "mountNamespaces: null");
+            self.configure(host, daemon, "mountNamespaces: false");
         }
         if let Some(yaml) = config {
             self.configure(host, daemon, yaml);
@@ -403,9 +404,7 @@ impl Hosts {
         command.args([daemon.subcommand(), "--config"]).arg(Path::new("/").join(daemon.config()));
         command.envs(self.plan.environment.iter().copied());
         let config = std::fs::read_to_string(self.disk(host).join(daemon.config())).unwrap_or_default();
-        let lacks_eviction =
-            process::previous_barque().is_some_and(|old| old == self.program(host) && process::is_first_release(&old));
-        if daemon == Daemon::Agent && !lacks_eviction && !config.contains("eviction:") {
+        if daemon == Daemon::Agent && !config.contains("eviction:") {
             command.arg(NO_EVICTION);
         }
         let pid = self.bed.host(host).unwrap().spawn(&command, &self.log_path(host, daemon)).unwrap();

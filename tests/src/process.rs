@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// `--disable ingress` as an environment variable, which earlier versions ignore.
+/// `--disable ingress` as an environment variable.
 pub const NO_INGRESS: (&str, &str) = ("BARQUE_DISABLE", "ingress");
 
 /// Where the `barque` binary lies: `$BARQUE_BIN`, or beside this test in the
@@ -39,15 +39,6 @@ pub fn previous_barque() -> Option<PathBuf> {
     let path = PathBuf::from(std::env::var_os("BARQUE_PREVIOUS_BIN").filter(|path| !path.is_empty())?);
     assert!(path.is_file(), "BARQUE_PREVIOUS_BIN={} is not a file", path.display());
     Some(path)
-}
-
-/// Whether a program is the first release, which has no Pod network, eviction or relaying
-/// by agents. Its version number does not tell: the second release has the same.
-#[must_use]
-pub fn is_first_release(program: &Path) -> bool {
-    let help = std::process::Command::new(program).args(["init", "--help"]).output().expect("the program runs");
-    assert!(help.status.success(), "{help:?}");
-    !String::from_utf8_lossy(&help.stdout).contains("--pod-network")
 }
 
 /// Sends a signal to one process; false if it does not exist.

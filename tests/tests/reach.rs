@@ -2,7 +2,7 @@
 
 use barque_tests::hosts::{Daemon, Hosts, Plan, Role};
 use barque_tests::wait::DEADLINE;
-use barque_tests::{Client, eventually, process, webhook_pod};
+use barque_tests::{Client, Response, eventually, process, webhook_pod};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
@@ -30,16 +30,12 @@ async fn status(hosts: &Hosts) -> Value {
     serde_json::from_str(&hosts.barque("h1", &["cluster", "status", "--output", "json"]).await.ok()).unwrap()
 }
 
-async fn deny_all_ingress(client: &Client) {
+async fn deny_all_ingress(client: &Client, name: &str) -> Response {
     let policy = json!({
-        "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "deny"},
+        "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name},
         "spec": {"podSelector": {}},
     });
-    let _ = client
-        .post("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy)
-        .await
-        .unwrap()
-        .expect(201);
+    client.post("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy).await.unwrap()
 }
 
 async fn assert_conversion_works(client: &Client, config: &Value) {
@@ -117,7 +113,7 @@ async fn masters_on_and_off_the_pod_network_reach_pods() {
     hosts.start("h3", Daemon::Agent);
     eventually("the agent relays again", || webhook_pod::check(&off_network, "hook")).await;
 
-    deny_all_ingress(&on_network).await;
+    let _ = deny_all_ingress(&on_network, "deny").await.expect(201);
     webhook_pod::install(&on_network, "isolated", "h3").await;
 }
 
@@ -127,23 +123,28 @@ async fn a_bridge_address_leads_to_the_right_pod_before_and_after_an_agent_upgra
     if !webhook_pod::available() {
         return;
     }
-    let plan = Plan { init_arguments: vec!["--pod-network", "none"], ..Plan::new(&[Role::MasterAndNode, Role::Spare]) };
-    let Some(hosts) = Hosts::launch(plan).await else { return };
+    let plan = Plan { init_arguments: vec!["--pod-network", "none"], ..Plan::new(&[Role::Spare, Role::Spare]) };
+    let Some(hosts) = Hosts::bare(plan).await else { return };
+    hosts.install("h1", Daemon::Master).await;
+    hosts.start("h1", Daemon::Master);
+    hosts.master_ready("h1").await;
+    let client = hosts.client("h1");
+    get(&client, DEFAULT).await;
+    // No node has said yet that it cannot enforce it.
+    let _ = deny_all_ingress(&client, "deny").await.expect(201);
     match &previous {
         Some(previous) => hosts.set_program("h2", previous),
         None => barque_prerequisites::not_run("relaying by an old agent needs the last release: make test-mixed"),
     }
-    hosts.install("h2", Daemon::Agent).await;
-    hosts.start("h2", Daemon::Agent);
-    hosts.node_ready("h2").await;
-    let client = hosts.client("h1");
+    for host in ["h1", "h2"] {
+        hosts.install(host, Daemon::Agent).await;
+        hosts.start(host, Daemon::Agent);
+        hosts.node_ready(host).await;
+    }
     tokio::join!(webhook_pod::install(&client, "near", "h1"), webhook_pod::install(&client, "far", "h2"));
     assert_eq!(proxy(&client, "pods/near:8080").await["pod"], "near");
-    if previous.as_deref().is_some_and(process::is_first_release) {
-        assert_proxy_fails(&client, "pods/far:8081", "too old").await;
-    }
 
-    deny_all_ingress(&client).await;
+    let _ = deny_all_ingress(&client, "later").await.expect(403);
     let problems = status(&hosts).await["problems"].to_string();
     for expected in ["duplicate Pod addresses", "(default/far, default/near)", "not enforced: default/deny"] {
         assert!(problems.contains(expected), "{problems}");

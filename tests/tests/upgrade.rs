@@ -246,10 +246,6 @@ async fn roll(previous: Option<PathBuf>) {
         assert_eq!(running(&cluster, &namespace).await, pods, "Pods were disturbed");
         return;
     }
-    // The first release takes records that it does not know for corruption.
-    if previous.as_deref().is_some_and(process::is_first_release) {
-        return;
-    }
 
     // The data is too new for the old version, which says so.
     let follower = cluster.follower().await;

@@ -44,7 +44,7 @@ pub const STORAGE_QUOTA_MIB: usize = 16;
 /// What a master is told that behaves like one of the first version.
 const FIRST_LEVEL: &str = "storage.maxFeatureLevel=1";
 /// Holds a mixed cluster at what the last release reads, so that its masters can always return.
-const RELEASED_LEVEL: &str = "storage.maxFeatureLevel=3";
+const RELEASED_LEVEL: &str = "storage.maxFeatureLevel=4";
 
 /// What to start.
 #[derive(Debug, Clone, Default)]

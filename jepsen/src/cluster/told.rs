@@ -11,8 +11,8 @@ use super::{Cluster, Role};
 /// So much of a log is looked at to find out who leads, in bytes.
 const LOG_END: u64 = 1 << 20;
 
-/// What a master says when it finds its data damaged: now, and in 0.1.0.
-const DAMAGED: [&str; 2] = ["this replica is corrupt; rebuilding it", "this replica is damaged: it is built anew"];
+/// What a master says when it finds its data corrupt.
+const DAMAGED: &str = "this replica is corrupt; rebuilding it";
 
 /// The end of a log, which may have become long.
 fn end_of(path: &Path) -> std::io::Result<String> {
@@ -35,8 +35,7 @@ fn digits(text: &str) -> Option<u64> {
 
 /// The term and the leader's id, if a log line announces a leader.
 pub(super) fn leadership_in(line: &str) -> Option<(u64, u64)> {
-    // The second is the message of 0.1.0.
-    if !line.contains("\"leadership changed\"") && !line.contains("\"leadership\"") {
+    if !line.contains("\"leadership changed\"") {
         return None;
     }
     let line: Value = serde_json::from_str(line).ok()?;
@@ -84,7 +83,7 @@ impl Cluster {
 
     /// What masters say about their own data.
     pub fn damages(&self) -> Vec<String> {
-        DAMAGED.iter().flat_map(|text| self.said(text)).collect()
+        self.said(DAMAGED)
     }
 
     /// How much a member has said so far, in bytes.
@@ -94,7 +93,7 @@ impl Cluster {
 
     /// Whether a master has found its data damaged since it had said so much.
     pub fn reports_damage(&self, name: &str, since: u64) -> bool {
-        DAMAGED.iter().any(|text| self.has_logged(name, since, text))
+        self.has_logged(name, since, DAMAGED)
     }
 
     /// Whether a member's log contains a text after a byte offset.

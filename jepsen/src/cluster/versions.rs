@@ -110,7 +110,8 @@ mod tests {
 
     fn line(term: u64, leader: u64, established: bool) -> String {
         let (term, leader) = (term.to_string(), format!("Some({leader})"));
-        let fields = json!({"message": "leadership", "term": term, "leader": leader, "established": established});
+        let fields =
+            json!({"message": "leadership changed", "term": term, "leader": leader, "established": established});
         format!("{}\n", json!({"level": "INFO", "fields": fields}))
     }
 

@@ -103,8 +103,7 @@ impl Cluster<'_> {
     async fn upgrade(&self) -> Harness<()> {
         let script = format!(
             "tar -xzf '{}' -C bin --strip-components=2 --wildcards '*/bin/barque'
-             barque cluster upgrade --binary bin/barque --sha256 $(sha256sum <bin/barque | cut -c1-64)
-             barque cluster config set images.backUp=true images.collectGarbage=true",
+             barque cluster upgrade --binary bin/barque --sha256 $(sha256sum <bin/barque | cut -c1-64)",
             self.package.display()
         );
         as_developer(self.fleet, &script).await.map(drop)

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use barque_agent::assignments::Assignments;
 use barque_agent::member::Member;
 use barque_agent::node::{self, Machine};
+use barque_agent::options::SimulatedOptions;
 use barque_agent::outbox::Outbox;
 use barque_agent::session::Session;
 use barque_agent::simulated::SimulatedRuntime;
 use barque_api::world::World;
 use barque_node_client::masters::Masters;
-use barque_node_client::options::SimulatedOptions;
 use tokio_util::sync::CancellationToken;
 
 use crate::office::NODES;
@@ -65,14 +65,8 @@ pub fn start_with(
         hostname: name.clone(),
         ..Machine::default()
     };
-    let object = node::node(
-        &barque_node_client::options::Options::default(),
-        &name,
-        shape.zone.as_deref(),
-        &machine,
-        10250,
-        world.now(),
-    );
+    let object =
+        node::node(&barque_agent::Options::default(), &name, shape.zone.as_deref(), &machine, 10250, world.now());
     let power = CancellationToken::new();
     let runtime = SimulatedRuntime::new(simulated, world);
     let outbox = Arc::new(Outbox::default());

@@ -173,7 +173,7 @@ impl Scene<'_> {
         assert!(!shown.contains("unlike"), "{shown}");
 
         self.open_with("/barque/v1/releases/shop/shop/status", 404, &json!({})).await;
-        self.browser.await_text("#release-services", &["cannot be shown", "Masters up to 0.5.0"]).await;
+        self.browser.await_text("#release-services", &["cannot be shown"]).await;
         self.browser.await_text("#release-problems", &["not checked"]).await;
     }
 

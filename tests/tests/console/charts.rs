@@ -101,7 +101,6 @@ async fn the_right_is_that_of_the_metrics_api(client: &Client, route: &str, node
     })
     .await;
     let _ = read("reader", &format!("/barque/v1/usage/nodes/{node}")).await.expect(403);
-    // By this the page tells a refusal from an older master's.
     assert!(read("stranger", route).await.expect(403).text().contains("metrics.k8s.io"));
     assert_eq!(get(client, &route.replace("/shop/", "/default/")).await["samples"], json!([]));
     let _ = client.delete(&format!("{bindings}/chart-reader")).await.unwrap().expect(200);
@@ -157,8 +156,6 @@ async fn each_failure_has_its_sentence(browser: &Browser) {
         (200, empty(false), "No samples yet"),
         (200, empty(true), "more workloads than a master keeps"),
         (403, json!({"message": "pods.metrics.k8s.io is forbidden"}), "You may not read"),
-        (403, json!({"message": "User \"reader\" cannot get path"}), "keeps no history"),
-        (404, json!({}), "keeps no history"),
         (503, json!({"message": "too busy"}), "use cannot be shown: too busy"),
     ] {
         show(browser, status, &body, &[expected]).await;

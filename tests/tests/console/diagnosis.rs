@@ -10,7 +10,7 @@ const MARKUP: &str = "<img src=x>";
 const STATUS: &str = "/barque/v1/cluster?";
 const TIMELINE: &str = "/barque/v1/cluster/timeline?";
 
-/// Gives the page a fixed response for a path, such as an older master's, until the next call or reload.
+/// Gives the page a fixed response for a path until the next call or reload.
 async fn respond(browser: &Browser, path: &str, status: u16, body: &Value) {
     // Leaving a view drops what it has polled.
     visit(browser, "resources", &["configmaps"]).await;
@@ -44,8 +44,7 @@ pub async fn problems_are_ranked_and_never_guessed(browser: &Browser) {
     for (code, body, expected) in [
         (200, current(json!([])), ["Problems none", "nobody is notified"]),
         (200, current(json!([{"code": "NotChecked", "problem": "timed out"}])), ["partly checked", "timed out"]),
-        (200, json!({"findings": []}), ["Problems partly checked", "older version"]),
-        (200, json!({"findings": [{"problem": "m2 is down", "remedy": "start it"}]}), ["\nm2 is down\n", "start it"]),
+        (200, current(json!([{"problem": "m2 is down", "remedy": "start it"}])), ["\nm2 is down\n", "start it"]),
         (503, json!({"message": "too busy"}), ["Problems not checked", "too busy"]),
     ] {
         respond(browser, STATUS, code, &body).await;
@@ -71,8 +70,8 @@ pub async fn the_timeline_filters_and_falls_back(browser: &Browser) {
     })
     .await;
 
-    respond(browser, TIMELINE, 404, &json!({})).await;
-    visit(browser, "timeline", &["older version", "Failovers as seen by"]).await;
+    respond(browser, TIMELINE, 503, &json!({"message": "too busy"})).await;
+    visit(browser, "timeline", &["too busy", "Failovers as seen by"]).await;
 }
 
 /// The Pod is never scheduled, so the test can write its status.

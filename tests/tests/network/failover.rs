@@ -152,9 +152,6 @@ async fn traffic_and_pods_leave_a_dead_machine() {
         "spec": {"selector": {"matchLabels": {"app": "db"}}, "template": template}});
     kubectl.apply(&database.to_string()).await;
     let identity = hosts.pod_ready("default", "db-0").await["metadata"]["uid"].clone();
-    for host in [second, last] {
-        until(&hosts, host, "grep -x 'defaults: 4' /etc/barque/server.yaml").await;
-    }
     let mut open = Vec::new();
     for _ in 0..50 {
         open.push(connect(&hosts, last).await.unwrap());

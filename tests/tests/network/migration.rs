@@ -14,13 +14,14 @@ use super::{condition, pod, service, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_dockers_bridge_moves_node_by_node() {
-    let mut plan =
-        Plan { old_docker: true, program: process::previous_barque(), ..Plan::new(&[MasterAndNode, Node, Outside]) };
+    let plan = Plan {
+        old_docker: true,
+        program: process::previous_barque(),
+        init_arguments: vec!["--pod-network", "none"],
+        ..Plan::new(&[MasterAndNode, Node, Outside])
+    };
     if plan.program.is_none() {
         barque_prerequisites::not_run("the upgrade before the migration needs the last release: make test-mixed");
-    }
-    if !plan.program.as_deref().is_some_and(process::is_first_release) {
-        plan.init_arguments = vec!["--pod-network", "none"];
     }
     let Some(hosts) = Hosts::launch(plan).await else { return };
     let kubectl = hosts.kubectl("h1");

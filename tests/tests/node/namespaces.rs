@@ -63,7 +63,7 @@ async fn pods_need_no_sandbox_container_and_fail_closed() {
     dockers_restart_ends_the_sandbox(node).await;
     nothing_starts_by_hand_after_a_reboot(node).await;
     turning_it_off_restarts_nothing(node).await;
-    a_rollback_keeps_or_replaces_the_sandbox(node).await;
+    a_rollback_keeps_the_sandbox(node).await;
 }
 
 async fn a_restart_keeps_the_namespaces(node: &Node) {
@@ -133,15 +133,14 @@ async fn nothing_starts_by_hand_after_a_reboot(node: &Node) {
 async fn turning_it_off_restarts_nothing(node: &Node) {
     let before = node.sh(&format!("echo {}", running("unique"))).await.ok();
     node.hosts.stop(HOST, Daemon::Agent).await;
-    node.hosts.configure(HOST, Daemon::Agent, "mountNamespaces: null");
+    node.hosts.configure(HOST, Daemon::Agent, "mountNamespaces: false");
     node.hosts.start(HOST, Daemon::Agent);
     node.run(&pod("later", IDLE, json!({}), json!({}))).await;
     node.sh(&format!("{SANDBOX_CONTAINERS} -f label=barque.io/pod=later | grep .")).await.ok();
     assert_eq!(node.sh(&format!("echo {}", running("unique"))).await.ok(), before);
 }
 
-/// Releases before 0.4.0 know only sandbox containers.
-async fn a_rollback_keeps_or_replaces_the_sandbox(node: &Node) {
+async fn a_rollback_keeps_the_sandbox(node: &Node) {
     let Some(previous) = process::previous_barque() else {
         barque_prerequisites::not_run("the rollback needs the last release: make test-mixed");
         return;
@@ -150,21 +149,11 @@ async fn a_rollback_keeps_or_replaces_the_sandbox(node: &Node) {
     node.hosts.stop(HOST, Daemon::Agent).await;
     node.hosts.set_program(HOST, &previous);
     node.hosts.start(HOST, Daemon::Agent);
-    let version = node.hosts.barque(HOST, &["--version"]).await.ok();
-    if ["barque 0.1.", "barque 0.2.", "barque 0.3."].into_iter().any(|release| version.starts_with(release)) {
-        node.until(&format!("{SANDBOX_CONTAINERS} -f label=barque.io/pod=unique | grep .")).await;
-        assert_eq!(
-            node.sh(&format!("docker ps -q -f id={old}")).await.ok(),
-            "",
-            "it stops before the new sandbox exists"
-        );
-    } else {
-        // By then the agent has acted on the Pods that it found.
-        node.run(&pod("rolled-back", IDLE, json!({}), json!({}))).await;
-        let unique = node.wait("unique", "is ready", is_ready).await;
-        let address = unique["status"]["podIP"].as_str().unwrap();
-        node.until(&format!("kubectl exec unique -- true; busybox ping -c 1 -W 1 {address}")).await;
-        assert_eq!(node.sh(&format!("echo {}", running("unique"))).await.ok(), old);
-        node.hosts.assert_engine(HOST, "pod=unique").await;
-    }
+    // By then the agent has acted on the Pods that it found.
+    node.run(&pod("rolled-back", IDLE, json!({}), json!({}))).await;
+    let unique = node.wait("unique", "is ready", is_ready).await;
+    let address = unique["status"]["podIP"].as_str().unwrap();
+    node.until(&format!("kubectl exec unique -- true; busybox ping -c 1 -W 1 {address}")).await;
+    assert_eq!(node.sh(&format!("echo {}", running("unique"))).await.ok(), old);
+    node.hosts.assert_engine(HOST, "pod=unique").await;
 }

@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use barque_tests::kubeconfig::Kubeconfig;
-use barque_tests::ports::PortRange;
-use barque_tests::{Client, eventually};
+use barque_tests::eventually;
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
-use super::{barque, command, entries, read, releases};
+use super::master::Master;
+use super::{barque, entries, read, releases};
 
 #[derive(Deserialize)]
 struct Expected {
@@ -116,64 +114,28 @@ fn archives() -> Vec<PathBuf> {
 }
 
 struct Fixture {
-    dir: TempDir,
-    ports: PortRange,
-    client: Client,
+    master: Master,
     expected: Expected,
 }
 
 impl Fixture {
     async fn unpack(archive: &Path) -> Self {
-        println!("{}", archive.display());
-        let (dir, ports) = (tempfile::tempdir().unwrap(), PortRange::reserve());
-        let home = dir.path();
-        assert!(Command::new("tar").arg("-xzmf").arg(archive).current_dir(home).status().await.unwrap().success());
-        fs::write(home.join("server.yaml"), read(home, "server.yaml").replace("/srv/barque/", "")).unwrap();
-
-        // The data is bound to its CA, which is trusted beside a new one as during a
-        // rotation. It verifies no certificate, so it may have expired.
-        let old_ca = read(home, "pki/ca.crt");
-        fs::remove_file(home.join("pki/ca.crt")).unwrap();
-        let kubeconfig = format!("kubeconfig --server https://127.0.0.1:{}", ports.base());
-        for what in ["init", "master --id 1 --address 127.0.0.1", &kubeconfig] {
-            barque(home, &format!("certs {what} --dir pki")).await.unwrap();
-        }
-        fs::write(home.join("pki/ca.crt"), read(home, "pki/ca.crt") + &old_ca).unwrap();
-
-        let client = Client::new(&Kubeconfig::read(&home.join("kubeconfig")).unwrap().access(None).unwrap());
-        let mut expected: Expected = serde_json::from_str(&read(home, "expected.json")).unwrap();
+        let master = Master::unpack(archive).await;
+        let mut expected: Expected = serde_json::from_str(&read(master.home(), "expected.json")).unwrap();
         expected.add_unset_keys();
-        Self { dir, ports, client, expected }
+        Self { master, expected }
     }
 
     /// Without controllers, which would change objects.
-    fn arguments(&self) -> String {
-        let [api, cluster] = [0, 1].map(|offset| format!("127.0.0.1:{}", self.ports.base() + offset));
-        format!(
-            "--config server.yaml --tls-certificate pki/master-1.crt --tls-key pki/master-1.key --log-level warn \
-             --api-listen {api} --cluster-listen {cluster} --cluster-advertise {cluster} \
-             --set duties=[sessions],frontProxy=null"
-        )
-    }
-
     async fn start(&self, more: &str) -> Child {
-        let mut master = command(self.dir.path(), &format!("server {} {more}", self.arguments())).spawn().unwrap();
-        let ready = eventually("the master is ready", || async {
-            let response = self.client.get("/readyz").await.map_err(|error| error.to_string())?;
-            if response.status == 200 { Ok(()) } else { Err(response.text()) }
-        });
-        tokio::select! {
-            () = ready => {}
-            status = master.wait() => panic!("the master ended: {status:?}"),
-        }
-        master
+        self.master.start(&format!("--set duties=[sessions] {more}")).await
     }
 
     async fn get(&self, path: &str) -> Value {
-        self.client.get(path).await.unwrap().expect(200).json()
+        self.master.client.get(path).await.unwrap().expect(200).json()
     }
 
-    /// The lists may have more items: the second CA of [`Fixture::unpack`] counts as an unfinished rotation.
+    /// The lists may have more items: the second CA of [`Master::unpack`] counts as an unfinished rotation.
     async fn check_machine_records(&self) {
         for (path, lists) in &self.expected.machine_records {
             let served = self.get(path).await;
@@ -196,7 +158,7 @@ impl Fixture {
             assert!(includes(&served, recorded), "{path}: {served}, was {recorded}");
         }
         for retry in &self.expected.retries {
-            let request = self.client.request(Method::POST, "/api/v1/namespaces/default/configmaps");
+            let request = self.master.client.request(Method::POST, "/api/v1/namespaces/default/configmaps");
             let response = request.header("idempotency-key", &retry.key).json(&retry.body).send().await.unwrap();
             assert_eq!(response.expect(201).json(), retry.response);
         }
@@ -206,11 +168,12 @@ impl Fixture {
         for (path, items) in &self.expected.archived {
             match items {
                 Some(items) => assert_eq!(self.get(path).await["items"], *items, "{path}"),
-                None => assert_eq!(self.client.get(path).await.unwrap().status, 410, "{path}"),
+                None => assert_eq!(self.master.client.get(path).await.unwrap().status, 410, "{path}"),
             }
         }
         eventually("a watch replays the history", || async {
-            let text = self.client.get(&format!("{}&timeoutSeconds=1", self.expected.watch)).await.unwrap().text();
+            let text =
+                self.master.client.get(&format!("{}&timeoutSeconds=1", self.expected.watch)).await.unwrap().text();
             let events: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
             if events == self.expected.events { Ok(()) } else { Err(text) }
         })
@@ -247,7 +210,7 @@ async fn backups_restore_with_all_objects() {
     for archive in archives() {
         let mut fixture = Fixture::unpack(&archive).await;
         fixture.expected.allow_for_restore();
-        let home = fixture.dir.path();
+        let home = fixture.master.home();
         let recovery_key = home.join("recovery.key").exists().then_some("--recovery-key recovery.key");
         // If the cluster has no encryption keys, nothing but its recovery key opens the backup.
         let only_key = recovery_key.filter(|_| !read(home, "server.yaml").contains("encryptionKeys"));
@@ -255,7 +218,7 @@ async fn backups_restore_with_all_objects() {
         barque(home, &format!("cluster backup verify backup {keys}")).await.unwrap();
         for key in only_key.is_none().then_some("").into_iter().chain(recovery_key) {
             fs::remove_dir_all(home.join("data")).unwrap();
-            barque(home, &format!("restore --from backup {key} {}", fixture.arguments())).await.unwrap();
+            barque(home, &format!("restore --from backup {key} {}", fixture.master.arguments())).await.unwrap();
             let mut master = fixture.start("").await;
             fixture.check_objects().await;
             master.kill().await.unwrap();

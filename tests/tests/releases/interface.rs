@@ -1,4 +1,4 @@
-//! A release's commands, flags, options, configuration files, routes and metrics.
+//! The last release's commands, flags, options, routes and metrics, and every release's configuration files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,7 +8,7 @@ use regex::Regex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{barque, entries, read, releases};
+use super::{barque, entries, last_release, read, releases};
 
 /// What a help text promises: each argument with its short form, value, variable, default and choices.
 fn promises(help: &str) -> BTreeSet<String> {
@@ -42,32 +42,30 @@ fn required_arguments(help: &str) -> usize {
 
 #[tokio::test]
 async fn commands_keep_their_flags() {
-    for release in releases() {
-        for section in read(&release, "commands.txt").split("$ barque").skip(1) {
-            let (command, then) = section.split_once('\n').unwrap();
-            let now = barque(&release, &format!("{command} -h")).await.unwrap();
-            let promised = promises(then);
-            assert!(promised.contains("--help"), "not understood: {then}");
-            assert_eq!(&promised - &promises(&now), BTreeSet::new(), "gone from barque{command}");
-            assert!(required_arguments(&now) <= required_arguments(then), "barque{command} requires more:\n{now}");
-        }
+    let release = last_release();
+    for section in read(&release, "commands.txt").split("$ barque").skip(1) {
+        let (command, then) = section.split_once('\n').unwrap();
+        let now = barque(&release, &format!("{command} -h")).await.unwrap();
+        let promised = promises(then);
+        assert!(promised.contains("--help"), "not understood: {then}");
+        assert_eq!(&promised - &promises(&now), BTreeSet::new(), "gone from barque{command}");
+        assert!(required_arguments(&now) <= required_arguments(then), "barque{command} requires more:\n{now}");
     }
 }
 
 #[tokio::test]
 async fn options_keep_their_names_and_types() {
     let dir = tempfile::tempdir().unwrap();
-    for release in releases() {
-        for command in ["server", "agent"] {
-            for option in read(&release, &format!("options-{command}.jsonl")).lines() {
-                // This is read last, and keeps the program from starting. Whoever gets to it,
-                // or to the end of the option's section, has accepted the option.
-                let mut document: Value = serde_json::from_str(option).unwrap();
-                document["~"] = json!(0);
-                std::fs::write(dir.path().join("probe.yaml"), document.to_string()).unwrap();
-                let error = barque(dir.path(), &format!("{command} --config probe.yaml")).await.unwrap_err();
-                assert!(error.contains("unknown field `~`") || error.contains("missing field"), "{option}: {error}");
-            }
+    let release = last_release();
+    for command in ["server", "agent"] {
+        for option in read(&release, &format!("options-{command}.jsonl")).lines() {
+            // This is read last, and keeps the program from starting. Whoever gets to it,
+            // or to the end of the option's section, has accepted the option.
+            let mut document: Value = serde_json::from_str(option).unwrap();
+            document["~"] = json!(0);
+            std::fs::write(dir.path().join("probe.yaml"), document.to_string()).unwrap();
+            let error = barque(dir.path(), &format!("{command} --config probe.yaml")).await.unwrap_err();
+            assert!(error.contains("unknown field `~`") || error.contains("missing field"), "{option}: {error}");
         }
     }
 }
@@ -80,7 +78,10 @@ async fn configuration_files_are_accepted() {
             // An agent has no --check. Without masters it stops after parsing its file.
             let error = barque(dir, &format!("agent --config {name} --set masters=[]")).await.unwrap_err();
             assert!(error.contains("must name at least one master"), "{name}: {error}");
-        } else if name != OVERLAY {
+        } else if name == OVERLAY {
+            let tested = read(&last_release().join("config"), name);
+            assert_eq!(read(dir, name), tested, "no test starts a cluster with {}", file.display());
+        } else {
             barque(dir, &format!("server --config {name} --check")).await.unwrap();
         }
     }
@@ -140,40 +141,36 @@ async fn check_resources(client: &Client, release: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_and_metrics_are_served() {
-    for release in releases() {
-        let overlay = read(&release.join("config"), OVERLAY) + "backup: {directory: backups}\n";
-        let cluster = Cluster::start(Options::simulated(1).config(&overlay)).await;
-        for line in read(&release, "routes.jsonl").lines() {
-            let route: Route = serde_json::from_str(line).unwrap();
-            eventually(&route.path, || async {
-                check_route(&cluster.client_of(&cluster.leader().await), &route).await
-            })
+    let release = last_release();
+    let overlay = read(&release.join("config"), OVERLAY) + "backup: {directory: backups}\n";
+    let cluster = Cluster::start(Options::simulated(1).config(&overlay)).await;
+    for line in read(&release, "routes.jsonl").lines() {
+        let route: Route = serde_json::from_str(line).unwrap();
+        eventually(&route.path, || async { check_route(&cluster.client_of(&cluster.leader().await), &route).await })
             .await;
-        }
-        check_resources(&cluster.client(), &release).await;
-        let metrics = read(&release, "metrics.txt");
-        eventually("all metrics are exported with their types", || async {
-            let mut text = String::new();
-            for client in cluster.clients() {
-                for path in ["/metrics", "/metrics/slis"] {
-                    text += &client.get(path).await.unwrap().expect(200).text();
-                }
-            }
-            let gone: Vec<_> = metrics.lines().filter(|line| !text.contains(&format!("# TYPE {line}\n"))).collect();
-            if gone.is_empty() { Ok(()) } else { Err(format!("{gone:?}")) }
-        })
-        .await;
     }
+    check_resources(&cluster.client(), &release).await;
+    let metrics = read(&release, "metrics.txt");
+    eventually("all metrics are exported with their types", || async {
+        let mut text = String::new();
+        for client in cluster.clients() {
+            for path in ["/metrics", "/metrics/slis"] {
+                text += &client.get(path).await.unwrap().expect(200).text();
+            }
+        }
+        let gone: Vec<_> = metrics.lines().filter(|line| !text.contains(&format!("# TYPE {line}\n"))).collect();
+        if gone.is_empty() { Ok(()) } else { Err(format!("{gone:?}")) }
+    })
+    .await;
 }
 
 /// A healthy cluster does not export these, so only their names are checked.
 #[test]
 fn the_program_contains_the_names_of_lazy_metrics() {
-    for release in releases() {
-        for name in read(&release, "metrics-lazy.txt").lines() {
-            let mut grep = std::process::Command::new("grep");
-            grep.env("LC_ALL", "C").args(["-qF", name]).arg(barque_tests::process::barque());
-            assert!(grep.status().unwrap().success(), "{name} is gone");
-        }
+    let release = last_release();
+    for name in read(&release, "metrics-lazy.txt").lines() {
+        let mut grep = std::process::Command::new("grep");
+        grep.env("LC_ALL", "C").args(["-qF", name]).arg(barque_tests::process::barque());
+        assert!(grep.status().unwrap().success(), "{name} is gone");
     }
 }

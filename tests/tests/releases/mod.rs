@@ -1,11 +1,18 @@
 //! What released versions stored and offered still works; see `docs/internals/packaging.md`.
 
+mod behaviour;
 mod data;
 mod interface;
+mod master;
+mod preflight;
+mod requests;
 
 use std::path::{Path, PathBuf};
 
 use barque_tests::{process, wait};
+
+/// The directory of the last release, which alone has a record of its interface.
+const LAST: &str = "f5d49ed";
 
 /// The entries of a directory, of which there must be some.
 fn entries(dir: &Path) -> Vec<PathBuf> {
@@ -16,6 +23,10 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 
 fn releases() -> Vec<PathBuf> {
     entries(&barque_tests::data("releases"))
+}
+
+fn last_release() -> PathBuf {
+    barque_tests::data("releases").join(LAST)
 }
 
 fn read(dir: &Path, name: &str) -> String {

@@ -199,14 +199,3 @@ async fn one_command_makes_a_team_that_cannot_take_from_others() {
     send(&cluster.client(), Method::DELETE, "/api/v1/namespaces/shop/resourcequotas/team", &json!({})).await;
     checklist(&cluster, "FAIL", "team shop has no ResourceQuota").await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_earlier_cluster_keeps_working_and_is_told() {
-    let cluster = Cluster::start(Options { masters: 1, ..Options::default() }.config("defaults: 3")).await;
-    let user = grant(&cluster, "user", "--role edit -n default").await;
-    expect(&user, &ingresses("default"), &ingress("i", ""), "").await;
-    let fenced = deployment(&pod(&json!({"barque.dev/failover": "fence"}), None));
-    expect(&user, "/apis/apps/v1/namespaces/default/deployments", &fenced, "").await;
-    checklist(&cluster, "WARN", "can take another's host names").await;
-    assert!(barque(&cluster, "team create shop").await.unwrap_err().contains("NamespaceIsolation"));
-}

@@ -1,4 +1,4 @@
-//! The accidents themselves. They use only commands that 0.5.0 has, so that a run can show its faults too.
+//! The accidents themselves.
 
 use barque_chaos::history::accidents::{Accident, Step, Writes};
 use barque_tests::wait::{DEADLINE, poll};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
-use barque_compose::{File, Files, Input, Options, convert_with, project_name};
+use barque_compose::{File, Files, Input, Options, convert, project_name};
 
 /// Begins a further file, whose name follows.
 const NEXT_FILE: &str = "\n#> ";
@@ -42,12 +42,12 @@ fn check(text: &str) -> bool {
     sources.extend(files.0.get(Path::new(OVERRIDE)).map(|text| (OVERRIDE.to_owned(), (*text).to_owned())));
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
     let options = Options { registry: Some("registry.example".to_owned()), ..Options::default() };
-    let Ok(first) = convert_with(&input, &files, &options) else { return false };
-    let again = convert_with(&input, &files, &options).expect("converted before");
-    assert_eq!(first.converted.objects, again.converted.objects, "an unchanged project changes nothing");
+    let Ok(first) = convert(&input, &files, &options) else { return false };
+    let again = convert(&input, &files, &options).expect("converted before");
+    assert_eq!(first.objects, again.objects, "an unchanged project changes nothing");
     assert_eq!(project_name(&input, &files), Ok(Some(first.project)), "`barque ps` finds what was applied");
     let mut names = BTreeSet::new();
-    for object in &first.converted.objects {
+    for object in &first.objects {
         let name = (object["kind"].as_str().expect("a kind"), object["metadata"]["name"].as_str().expect("a name"));
         assert!(names.insert(name), "{name:?} would overwrite another object");
     }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_agent::member::Member;
+use barque_agent::options::SimulatedOptions;
 use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
 use barque_api::patch::PatchType;
-use barque_node_client::options::SimulatedOptions;
 use barque_pipeline::{Door, Patch, RequestContext};
 use barque_store::Store;
 use serde::{Deserialize, Serialize};

@@ -151,8 +151,7 @@ impl Host {
             ..Machine::default()
         };
         let now = World::system().now();
-        let mut node =
-            node::node(&barque_node_client::options::Options::default(), &self.name, None, &facts, 10250, now);
+        let mut node = node::node(&barque_agent::Options::default(), &self.name, None, &facts, 10250, now);
         let macs = BTreeSet::from([format!("02:00:00:00:{serial}")]);
         let identity = MachineIdentity::new(facts.boot_id, facts.address, facts.system_uuid, macs);
         node.metadata.annotations.get_or_insert_default().insert(machine::ANNOTATION.to_owned(), identity.encode());
