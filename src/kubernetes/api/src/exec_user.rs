@@ -2,7 +2,7 @@
 
 /// The parameter of `exec` that names it, and its field in the options that admission sees.
 pub const USER: &str = "user";
-/// Replaces the parameter `command` then. An older master finds no command, and so runs none as the wrong user.
+/// Replaces the parameter `command` then. A server that knows no users finds no command, and so runs none as the wrong one.
 pub const COMMAND: &str = "userCommand";
 const MAX_LENGTH: usize = 256;
 

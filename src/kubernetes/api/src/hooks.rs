@@ -50,8 +50,7 @@ pub struct Hooks {
     pub objects: Vec<Value>,
     /// What has run for the revision, or is still to.
     pub runs: Vec<Run>,
-    /// What the run that failed last has printed, as the command reported it. No other revision inherits it, and
-    /// masters up to 0.5.0 neither show nor keep it.
+    /// What the run that failed last has printed, as the command reported it. No other revision inherits it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<FailureOutput>,
 }

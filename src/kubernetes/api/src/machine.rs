@@ -10,10 +10,11 @@ use serde_json::Value;
 
 use crate::Object;
 use crate::k8s_openapi::api::core::v1::Node;
+use crate::validation::Fields as _;
 
 /// The Node annotation that holds its [`MachineIdentity`] as JSON.
 pub const ANNOTATION: &str = "barque.dev/machine";
-/// The Node annotation that says whether the engine can limit memory: `true` or `false`. Older agents lack it.
+/// The Node annotation that says whether the engine can limit memory: `true` or `false`. Simulated nodes lack it.
 pub const MEMORY_CGROUP: &str = "barque.dev/memory-cgroup";
 /// The Node condition that is `True` while another machine claims to be the node. Its message names both.
 pub const DUPLICATE_CONDITION: &str = "DuplicateMachine";
@@ -23,7 +24,13 @@ pub const UNFIT: &str = "Unfit";
 pub const DISK_LOW: &str = "DiskLow";
 /// The Node condition that is `True` while the node's DNS process cannot be restarted.
 pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
-/// The reason of the condition `NetworkUnavailable` if Pods run on Docker's network, and the agent cannot use nftables.
+/// The reason of the condition `NetworkUnavailable` if Pods run on Docker's network.
+pub const DOCKER_NETWORK: &str = "DockerNetwork";
+/// Its reason if CNI plugins connect the Pods.
+pub const EXTERNAL_CNI: &str = "ExternalCni";
+/// Its reason while the agent does not know yet which network it has, or whether that works.
+pub const NETWORK_STARTING: &str = "NetworkStarting";
+/// Its reason if Pods run on Docker's network, and the agent cannot use nftables.
 pub const NO_SERVICES: &str = "DockerNetworkWithoutServices";
 /// The Node condition that is there while a published port is not served at some address. The node is not at fault.
 pub const PORTS_SKIPPED: &str = "PortsSkipped";
@@ -55,7 +62,7 @@ impl MachineIdentity {
         Self { instance, address, system_uuid, macs, is_copy: false }
     }
 
-    /// That of a Node; `None` for a simulated node, and for an agent of 0.2.0 or earlier.
+    /// That of a Node; `None` for a simulated node, and for one whose agent has not reported it.
     ///
     /// # Errors
     /// If the annotation cannot be decoded.
@@ -106,6 +113,16 @@ pub fn all_lack_services<N: Deref<Target = Node>>(nodes: impl IntoIterator<Item 
     machines.peek().is_some() && machines.all(|node| lacks_services(&node))
 }
 
+/// Whether no node would enforce a NetworkPolicy: some run Pods on Docker's network, and none on the Pod network or
+/// with CNI plugins. Simulated nodes and starting ones report no network, and do not count.
+pub fn ignores_network_policies<'a>(nodes: impl IntoIterator<Item = &'a Object>) -> bool {
+    let conditions = nodes.into_iter().flat_map(|node| node.at("status").list("conditions"));
+    let networks = conditions.filter(|condition| condition.text("type") == "NetworkUnavailable");
+    let reasons = networks.map(|condition| condition.text("reason"));
+    let mut known = reasons.filter(|reason| *reason != NETWORK_STARTING).peekable();
+    known.peek().is_some() && known.all(|reason| matches!(reason, DOCKER_NETWORK | NO_SERVICES))
+}
+
 /// Why a Service has no address if [`all_lack_services`], and how to reach the first TCP one of its `ports` instead.
 pub fn without_services(namespace: &str, service: &str, ports: &[Value]) -> String {
     let why = "because the agents lack root or nftables";
@@ -122,6 +139,26 @@ mod tests {
 
     fn machine(instance: &str, address: &str, uuid: &str, mac: &str) -> MachineIdentity {
         MachineIdentity::new(instance.into(), address.into(), uuid.into(), BTreeSet::from([mac.into()]))
+    }
+
+    #[test]
+    fn policies_are_ignored_only_if_all_known_networks_are_dockers() {
+        let node = |reason: &&str| {
+            let kind = if reason.is_empty() { "Ready" } else { "NetworkUnavailable" };
+            let status = serde_json::json!({"status": {"conditions": [{"type": kind, "reason": reason}]}});
+            Object::from_value(status).unwrap()
+        };
+        for (reasons, expected) in [
+            (vec![DOCKER_NETWORK], true),
+            (vec![NO_SERVICES, NETWORK_STARTING, ""], true),
+            (vec![DOCKER_NETWORK, EXTERNAL_CNI], false),
+            (vec![DOCKER_NETWORK, "PodNetworkReady"], false),
+            (vec![NETWORK_STARTING, ""], false),
+            (vec![], false),
+        ] {
+            let nodes: Vec<Object> = reasons.iter().map(node).collect();
+            assert_eq!(ignores_network_policies(&nodes), expected, "{reasons:?}");
+        }
     }
 
     #[test]

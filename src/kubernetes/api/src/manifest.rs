@@ -28,6 +28,11 @@ pub const PINNED: &str = "barque.dev/pinned-images";
 /// The `reason` of a refusal's cause while the leader does not watch releases.
 pub const CAUSE_UNWATCHED: &str = "ReleasesUnwatched";
 
+/// Whether the `Status` of a refused apply has [`CAUSE_UNWATCHED`].
+pub fn is_unwatched(status: &Value) -> bool {
+    crate::status::has_cause(status, CAUSE_UNWATCHED)
+}
+
 /// What the message of a release's revision says, for programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -45,7 +50,7 @@ pub struct RevisionDetails {
     /// The uids of the Compose services that it updated, and that were running before.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub must_keep_running: Vec<String>,
-    /// What the container that failed it has printed. Masters up to 0.5.0 neither show nor keep it.
+    /// What the container that failed it has printed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<FailureOutput>,
 }
@@ -53,7 +58,7 @@ pub struct RevisionDetails {
 /// The `reason` of an error's cause if a request has an object twice. Its `field` is the position of the first.
 pub const CAUSE_DUPLICATE: &str = "DuplicateObject";
 
-/// What the message about a rejected object says, for programs. Masters up to 0.4.0 send only the message.
+/// What the message about a rejected object says, for programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RejectionDetails {
@@ -70,6 +75,11 @@ impl RejectionDetails {
     pub fn new(name: String, error: &StatusError) -> Self {
         let duplicate_of = error.causes.iter().find(|it| it.reason == CAUSE_DUPLICATE).map(|it| it.field.clone());
         Self { name, duplicate_of, is_field_conflict: error.has_cause("FieldManagerConflict") }
+    }
+
+    /// Those in one cause of a rejected apply's `Status`. A cause that is not about an object has none.
+    pub fn of_cause(cause: &Value) -> Self {
+        serde_json::from_value(cause["details"].clone()).unwrap_or_default()
     }
 }
 

@@ -85,7 +85,7 @@ pub struct Restore {
     /// Why the last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Of `error`. Members up to 0.4.0 report none, and drop it when they write the record.
+    /// Of `error`. Records that 0.4.0 or earlier stored have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cause: Option<Cause>,
 }
@@ -118,7 +118,7 @@ impl Restore {
         Self { phase, error: None, cause: None, ..self.clone() }
     }
 
-    /// The same restore with an error. Only an older member's error has no cause.
+    /// The same restore with an error. Without a cause, [`Restore::cause`] reads one from its text.
     pub fn with_error(self, cause: Option<Cause>, error: String) -> Self {
         Self { error: Some(error), cause, ..self }
     }
@@ -126,7 +126,7 @@ impl Restore {
     /// The cause of its error, if it has an error.
     pub fn cause(&self) -> Option<Cause> {
         let error = self.error.as_ref()?;
-        Some(self.cause.unwrap_or_else(|| crate::legacy::restore_cause(error)))
+        Some(self.cause.unwrap_or_else(|| crate::migrate::restore_cause(error)))
     }
 
     /// The volume with this restore recorded. If that is `Unplaced`, the volume is on no node.

@@ -21,7 +21,6 @@ pub mod auth;
 pub mod options;
 pub mod outbound;
 pub mod pipeline;
-pub mod records;
 mod request;
 mod shape;
 

@@ -1,11 +1,12 @@
-//! Limits and timeouts of the write pipeline, with their defaults.
+//! What the write pipeline is configured with, and the defaults.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use barque_api::service_addresses::Block;
 
-use crate::admission::AdmissionOptions;
+use crate::admission::{AdmissionOptions, Reservations};
+use crate::pipeline::WriteChecks;
 
 /// Options of the write pipeline.
 #[derive(Debug, Clone)]
@@ -26,6 +27,13 @@ pub struct PipelineOptions {
     pub max_object_bytes: usize,
     /// Which admission plugins are asked.
     pub admission: AdmissionOptions,
+    /// The names and ports that no namespace may take.
+    pub reserved: Reservations,
+    /// What the controllers that run in this cluster know of a write.
+    pub checks: WriteChecks,
+    /// Whether the load balancer controller runs. Until [`Pipeline::forecast_with`](crate::Pipeline::forecast_with)
+    /// is called, no load balancer then counts as served.
+    pub has_balancer: bool,
 }
 
 impl Default for PipelineOptions {
@@ -38,6 +46,9 @@ impl Default for PipelineOptions {
             node_ports: 30_000..=32_767,
             max_object_bytes: 3 << 20,
             admission: AdmissionOptions::default(),
+            reserved: Reservations::default(),
+            checks: WriteChecks::default(),
+            has_balancer: false,
         }
     }
 }

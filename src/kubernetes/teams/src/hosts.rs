@@ -4,8 +4,7 @@
 //! 2. One that lists names in [`ANNOTATION`] has those and no others. The more specific listing wins, and equal
 //!    ones share.
 //! 3. Any other gets a name that no namespace lists or uses, unless it is a wildcard or the cluster's own.
-//! 4. With [`Reserved::below_wildcards`], a wildcard in use also owns the free names below it, unless it is marked
-//!    as a fallback.
+//! 4. A wildcard in use also owns the free names below it, unless it is marked as a fallback.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,7 +52,7 @@ pub enum Refusal {
         /// What it counts.
         what: &'static str,
     },
-    /// See [`Reserved::below_wildcards`].
+    /// Another namespace uses a wildcard that covers it.
     #[error(
         "the host {0} belongs to another namespace; an administrator can list it in this one's {ANNOTATION}, \
          or make the wildcard that covers it a fallback with the annotation {PRIORITY}=1"
@@ -227,7 +226,7 @@ impl Lists {
             Err(Refusal::Unlisted(name.to_owned()))
         } else if elsewhere.has(name) {
             Err(Refusal::Foreign(name.to_owned()))
-        } else if reserved.below_wildcards && !here.has(name) && elsewhere.wildcards.iter().any(|it| covers(it, name)) {
+        } else if !here.has(name) && elsewhere.wildcards.iter().any(|it| covers(it, name)) {
             Err(Refusal::BelowWildcard(name.to_owned()))
         } else {
             Ok(())
@@ -245,7 +244,7 @@ pub fn grows(new: &Object, old: Option<&Object>) -> bool {
 pub fn check(snapshot: &Snapshot, reserved: &Reserved, storage: &str, new: &Object) -> Result<(), Refusal> {
     let (namespace, wanted) = (new.namespace(), Usage::of(new));
     let (mut before, mut after, mut elsewhere) = (Usage::default(), Usage::of(new), Usage::default());
-    let routes = snapshot.list(traefik::INGRESS_ROUTES, None).filter(|it| reserved.traefik_resources && !is_guard(it));
+    let routes = snapshot.list(traefik::INGRESS_ROUTES, None).filter(|it| !is_guard(it));
     for record in users(snapshot).chain(routes) {
         let (key, usage) = (record.key(), Usage::of(&record.object_once()));
         if &*key.object.namespace != namespace {

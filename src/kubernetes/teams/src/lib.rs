@@ -16,7 +16,6 @@ pub mod tenants;
 #[cfg(test)]
 mod tests;
 pub mod traefik;
-pub mod upgrade;
 
 pub use reserved::Reserved;
 pub use stored::{INGRESSES, NAMESPACES, SERVICES};

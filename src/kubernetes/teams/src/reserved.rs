@@ -15,8 +15,4 @@ pub struct Reserved {
     pub node_ports: Option<RangeInclusive<u16>>,
     /// The API's published name, and the apex of the zone that Barque writes to.
     pub names: Vec<String>,
-    /// Whether a wildcard that a namespace uses without listing it reserves the names below it.
-    pub below_wildcards: bool,
-    /// Whether the rules cover Traefik's own resources.
-    pub traefik_resources: bool,
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::advice::Advice;
 use crate::ports::Wanted;
 use crate::rights::{self, Right};
-use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review, traefik, upgrade};
+use crate::{INGRESSES, NAMESPACES, Reserved, SERVICES, hosts, limits, review, traefik};
 
 fn object(namespace: &str, name: &str, mut value: Value) -> Object {
     (value["metadata"]["namespace"], value["metadata"]["name"]) = (json!(namespace), json!(name));
@@ -69,7 +69,7 @@ fn a_name_belongs_to_who_lists_it_most_specifically_or_else_uses_it_first() {
         ("none", "free.test", "Unlisted"),
         ("other", "free.test", "Ok"),
         ("other", "first.test", "Foreign"),
-        ("other", "below.first.test", "Ok"),
+        ("other", "below.first.test", "BelowWildcard"),
         ("other", "served.first.test", "Foreign"),
         ("other", "*.first.test", "Unlisted"),
         ("other", "w.a.test", "Foreign"),
@@ -92,8 +92,8 @@ fn fallback(namespace: &str, name: &str, host: &str) -> Object {
 }
 
 #[test]
-fn in_an_older_cluster_a_wildcard_owns_the_free_names_below_it() {
-    let (mut snapshot, reserved) = (Snapshot::default(), Reserved { below_wildcards: true, ..Reserved::default() });
+fn a_wildcard_owns_the_free_names_below_it_and_those_in_use_stay() {
+    let (mut snapshot, reserved) = (Snapshot::default(), Reserved::default());
     annotate(&mut snapshot, "listing", json!({hosts::ANNOTATION: "listed.shop.test"}));
     put(&mut snapshot, INGRESSES, &ingress("shop", "all", "*.shop.test"));
     put(&mut snapshot, INGRESSES, &fallback("shop", "rest", "*.apps.test"));
@@ -106,31 +106,16 @@ fn in_an_older_cluster_a_wildcard_owns_the_free_names_below_it() {
         (ingress("blog", "apex", "shop.test"), "Ok"),
         (ingress("blog", "below-fallback", "blog.apps.test"), "Ok"),
         (ingress("blog", "second", "blog.shop.test"), "Ok"),
+        (ingress("blog", "old", "blog.shop.test"), "Ok"),
+        (fallback("blog", "old", "blog.shop.test"), "Ok"),
         (object("blog", "old", certified), "Ok"),
+        (ingress("blog", "old", "moved.shop.test"), "BelowWildcard"),
+        (ingress("shop", "all", "*.shop.test"), "Ok"),
         (ingress("listing", "listed", "listed.shop.test"), "Ok"),
         (ingress("shop", "own", "login.shop.test"), "Ok"),
         (ingress("shop", "taken", "blog.shop.test"), "Foreign"),
     ] {
         assert_eq!(verdict(hosts::check(&snapshot, &reserved, INGRESSES, &new)), expected, "{}", new.name());
-    }
-}
-
-#[test]
-fn an_upgrade_names_only_what_it_changes() {
-    let namespace = object("", "shop", json!({"metadata": {"annotations": {hosts::ANNOTATION: "*.listed.test"}}}));
-    for (route, expected) in [
-        (fallback("shop", "fallback", "*.shop.test"), (true, false)),
-        (ingress("shop", "wildcard", "*.shop.test"), (false, true)),
-        (fallback("shop", "listed", "*.a.listed.test"), (false, false)),
-        (ingress("shop", "no-host", ""), (false, false)),
-    ] {
-        let loses = upgrade::wildcard_loses_names(&route, &namespace).is_some();
-        let regains = upgrade::wildcard_regains_names(&route, &namespace).is_some();
-        assert_eq!((loses, regains), expected, "{}", route.name());
-    }
-    for (source, is_named) in [("rbd", true), ("glusterfs", true), ("nfs", false)] {
-        let pod = object("shop", "p", json!({"spec": {"volumes": [{source: {}}]}}));
-        assert_eq!(upgrade::volume_gets_mounted(&pod, &[]).is_some(), is_named, "{source}");
     }
 }
 
@@ -295,7 +280,7 @@ fn advice_is_only_for_teams_and_only_what_helps() {
 
 #[test]
 fn ingress_routes_own_hosts_and_guards_do_not() {
-    let (mut snapshot, reserved) = (Snapshot::default(), Reserved { traefik_resources: true, ..Reserved::default() });
+    let (mut snapshot, reserved) = (Snapshot::default(), Reserved::default());
     let route = |namespace: &str, rule: &str| object(namespace, "r", json!({"spec": {"routes": [{"match": rule}]}}));
     put(&mut snapshot, INGRESS_ROUTES, &route("a", "Host(`route.test`)"));
     put(&mut snapshot, INGRESSES, &ingress("a", "i", "ingress.test"));

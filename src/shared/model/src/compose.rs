@@ -16,10 +16,9 @@ pub const INSPECTED: &str = "ImageInspected";
 pub const POPULATE_FROM: &str = "barque.dev/populate-from";
 /// Annotation of a Pod: `$(NAME)` in its probes' commands also stands for variables from Secrets.
 pub const PROBE_VARIABLES: &str = "barque.dev/probe-variables";
-/// Annotation of a Pod: the container that runs under Docker's init. Agents before 0.6.0 ignore it.
+/// Annotation of a Pod: the container that runs under Docker's init.
 pub const INIT: &str = "barque.dev/init";
-/// Annotation of a Pod: names, separated by commas, that its hosts file gives its node's address. Agents before 0.6.0
-/// ignore it.
+/// Annotation of a Pod: names, separated by commas, that its hosts file gives its node's address.
 pub const HOST_GATEWAY: &str = "barque.dev/host-gateway";
 /// Annotation of a Service: its aliases in its namespace, separated by commas. With it, even empty, a Service
 /// also resolves while no endpoint is ready, as Compose's health checks need.

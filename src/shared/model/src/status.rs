@@ -512,6 +512,12 @@ impl StatusError {
     }
 }
 
+/// As [`StatusError::has_cause`], for a `Status` as it was received.
+#[must_use]
+pub fn has_cause(status: &Value, reason: &str) -> bool {
+    status["details"]["causes"].as_array().is_some_and(|causes| causes.iter().any(|cause| cause["reason"] == reason))
+}
+
 /// A kind or a resource with its group, if that has a name: `pods`,
 /// `deployments.apps`.
 #[must_use]

@@ -6,7 +6,6 @@
 
 mod actions;
 mod baseline;
-mod compat;
 mod jobs;
 mod judge;
 mod output;
@@ -23,7 +22,6 @@ use barque_pipeline::pipeline::releases::{Phase, RELEASES, UNWATCHED};
 use barque_pipeline::pipeline::{Pipeline, releases};
 use barque_runtime::{Duty, DutyContext, Loop, LoopError, Pass, drive};
 use barque_store::{Op, Snapshot, Term};
-pub use compat::duty;
 pub use jobs::replaced_jobs_duty;
 use revisions::Revisions;
 use workloads::Workloads;

@@ -18,7 +18,6 @@ use barque_pipeline::pipeline::{Pipeline, RequestContext, is_stale_term, release
 use barque_runtime::{DutyContext, Loop, LoopError, Pass};
 use barque_store::tables::DecodeError;
 use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError, View};
-use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -174,9 +173,8 @@ impl Revisions {
         let reason = match rollout.judge.judge_in(snapshot, &states, head.policy, moment) {
             Verdict::Undecided => return Ok(()),
             Verdict::Healthy if unjudged.is_empty() => {
-                let mut details = head.details(snapshot)?;
                 // An earlier leader may have been about to roll it back.
-                details.output = None;
+                let mut details = RevisionDetails { output: None, ..head.details.clone() };
                 let (phase, message) = match Judge::default().judge(&unserved.problems, head.policy, moment) {
                     Verdict::Undecided => return Ok(()),
                     Verdict::Healthy => {
@@ -189,7 +187,7 @@ impl Revisions {
                         (Phase::Failed, format!("{reason}; going back one revision would not fix that"))
                     }
                 };
-                return settle(context, head, phase, message, &details).await;
+                return settle(context, head, phase, message, |_| details).await;
             }
             // Nothing is rolled back: the change may be somebody's repair.
             Verdict::Healthy => {
@@ -264,7 +262,7 @@ impl Loop for Revisions {
     }
 }
 
-/// A revision's first message and its warnings, which the command of 0.4.0 finds by their prefix.
+/// A revision's first message and its warnings.
 fn healthy_message(head: &Release, warnings: &[String]) -> String {
     let first = (!head.message.is_empty()).then(|| head.message.clone());
     first.into_iter().chain(warnings.iter().map(|it| format!("warning: {it}"))).collect::<Vec<_>>().join("; ")
@@ -280,10 +278,11 @@ fn still_progressing(context: &DutyContext, head: &Release) -> Result<Option<(Re
 
 /// Stores the output with a revision that is about to be rolled back.
 async fn keep_output(context: &DutyContext, head: &Release, output: Option<FailureOutput>) -> Result<(), StoreError> {
-    let (Some(output), Some((current, unchanged))) = (output, still_progressing(context, head)?) else { return Ok(()) };
-    let mut details = head.details(&context.store.view().snapshot())?;
-    details.output = Some(output);
-    context.commit(vec![unchanged], vec![current.put_with(&details)]).await?;
+    let (Some(output), Some((mut current, unchanged))) = (output, still_progressing(context, head)?) else {
+        return Ok(());
+    };
+    current.details.output = Some(output);
+    context.commit(vec![unchanged], vec![current.put()]).await?;
     Ok(())
 }
 
@@ -294,22 +293,21 @@ async fn fail(
     message: String,
     output: Option<FailureOutput>,
 ) -> Result<(), StoreError> {
-    let mut details = head.details(&context.store.view().snapshot())?;
-    details.output = output.or(details.output.take());
-    settle(context, head, Phase::Failed, message, &details).await
+    let with_output = |details: RevisionDetails| RevisionDetails { output: output.or(details.output), ..details };
+    settle(context, head, Phase::Failed, message, with_output).await
 }
 
-/// Ends a revision's watch, unless a newer revision has done so.
+/// Ends a revision's watch, unless a newer revision has done so. `details` gets the stored ones.
 async fn settle(
     context: &DutyContext,
     head: &Release,
     phase: Phase,
     message: String,
-    details: &RevisionDetails,
+    details: impl FnOnce(RevisionDetails) -> RevisionDetails,
 ) -> Result<(), StoreError> {
     let Some((current, unchanged)) = still_progressing(context, head)? else { return Ok(()) };
-    let settled = Release { phase, message, ..current };
-    if context.commit(vec![unchanged], vec![settled.put_with(details)]).await? {
+    let settled = Release { phase, message, details: details(current.details), ..current };
+    if context.commit(vec![unchanged], vec![settled.put()]).await? {
         let Release { namespace, name, revision, message: reason, .. } = settled;
         info!(%namespace, release = %name, revision, ?phase, %reason, "release finished");
     }
@@ -399,12 +397,12 @@ mod tests {
     async fn a_rollback_that_fails_keeps_its_target() {
         let (store, token) = (Arc::new(MemoryStore::default()), LeaderToken::new(Term(1), Default::default()));
         let context = DutyContext { store, client: Arc::new(NoClient), token, world: World::system() };
-        let head = Release { phase: Phase::Progressing, ..Release::default() };
-        let details: RevisionDetails = serde_json::from_value(json!({"returnsTo": 2})).unwrap();
-        assert!(context.commit(Vec::new(), vec![head.put_with(&details)]).await.unwrap());
+        let details = RevisionDetails { returns_to: Some(2), ..RevisionDetails::default() };
+        let head = Release { phase: Phase::Progressing, details, ..Release::default() };
+        assert!(context.commit(Vec::new(), vec![head.put()]).await.unwrap());
         fail(&context, &head, "timed out".to_owned(), None).await.unwrap();
         let snapshot = context.store.view().snapshot();
-        assert_eq!(Release::decode(snapshot.get(&head.key()).unwrap()).unwrap().phase, Phase::Failed);
-        assert_eq!(head.details(&snapshot).unwrap().returns_to, Some(2));
+        let stored = Release::decode(snapshot.get(&head.key()).unwrap()).unwrap();
+        assert_eq!((stored.phase, stored.details.returns_to), (Phase::Failed, Some(2)));
     }
 }

@@ -132,7 +132,7 @@ pub const STALE_TERM: &str = "decided under a term that is over";
 /// The reason of that error's cause.
 pub const STALE_TERM_CAUSE: &str = "StaleTerm";
 
-/// Whether a [`Client`] refused a write because its term is over. One written for 0.4.0 may give no cause.
+/// Whether a [`Client`] refused a write because its term is over.
 pub fn is_stale_term(error: &StatusError) -> bool {
-    error.has_cause(STALE_TERM_CAUSE) || (error.causes.is_empty() && barque_api::legacy::is_stale_term(&error.message))
+    error.has_cause(STALE_TERM_CAUSE)
 }

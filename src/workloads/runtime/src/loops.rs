@@ -10,7 +10,6 @@ use std::error::Error;
 use std::future::pending;
 use std::time::Duration;
 
-use barque_api::legacy::controller_subject;
 use barque_model::backoff::Backoff;
 use barque_process::tick;
 use barque_store::tables::{Table, registry};
@@ -39,9 +38,9 @@ type Report = (Vec<Problem>, Affected);
 
 #[derive(Serialize, Deserialize)]
 struct Failures {
-    /// The term and the lines. Masters up to 0.4.0 read and write only this.
+    /// The term and the lines.
     value: (Term, Vec<String>),
-    /// One for each line.
+    /// One for each line. A record without them is of a term that is over.
     #[serde(default)]
     subjects: Vec<String>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -55,11 +54,8 @@ impl Failures {
     }
 
     fn in_term(self, term: Term) -> Vec<Problem> {
-        let ((written_in, lines), mut subjects) = (self.value, self.subjects.into_iter());
-        if written_in != term {
-            return Vec::new();
-        }
-        lines.into_iter().map(|line| (subjects.next().unwrap_or_else(|| controller_subject(&line)), line)).collect()
+        let (written_in, lines) = self.value;
+        if written_in == term { self.subjects.into_iter().zip(lines).collect() } else { Vec::new() }
     }
 }
 
@@ -111,11 +107,6 @@ impl Pass<'_> {
         let causes: Vec<String> = causes.map(ToString::to_string).collect();
         let subject = format!("the leader's loop `{}`", self.name);
         self.report_about(&subject, &format!("{subject} fails: {}", causes.join(": ")));
-    }
-
-    /// As [`Pass::report_about`], with the line's first four words as the subject.
-    pub fn report_line(&mut self, line: &str) {
-        self.report_about(&controller_subject(line), line);
     }
 
     /// As [`Pass::report`], with a whole line for the cluster's status. The subject identifies the finding in
@@ -197,7 +188,7 @@ async fn run_passes<L: Loop>(mut work: L, context: &DutyContext, shown: watch::S
     }
 }
 
-/// Masters of 0.2.0 read and write the record of `publish`, under this name.
+/// The record of `publish` is stored under another name.
 fn record_name(name: &str) -> &str {
     if name == "publish" { "leader" } else { name }
 }
@@ -233,12 +224,7 @@ async fn store_problems(name: &str, context: &DutyContext, mut problems: watch::
     }
 }
 
-/// What the loops of this term's leader fail at, as lines for the cluster's status.
-pub fn problems(snapshot: &Snapshot, term: Term) -> Vec<String> {
-    failures(snapshot, term).into_iter().map(|(_, line)| line).collect()
-}
-
-/// As [`problems`], in pairs of a subject and a line.
+/// What the loops of this term's leader fail at: pairs of a subject, and a line for the cluster's status.
 pub fn failures(snapshot: &Snapshot, term: Term) -> Vec<(String, String)> {
     let all = FAILURES.records(snapshot).flat_map(|record| match FAILURES.decode(record) {
         Ok(stored) => stored.in_term(term),

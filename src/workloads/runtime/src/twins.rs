@@ -166,6 +166,15 @@ impl Twins {
             _ => {}
         }
         let others = self.holders.lookup(&picture.view, picture, &index_key(&pod.key().object.namespace, held));
+        // Its node has the claim already. Any other user has started before that was enforced, or waits.
+        let runs_here = |other: &Arc<Record>| {
+            Outline::of(other).is_some_and(|outline| {
+                holder(&outline).is_some_and(|other| other.has_started && other.node == own.node)
+            })
+        };
+        if matches!(held, Exclusive::NodeClaim(_)) && others.iter().any(runs_here) {
+            return None;
+        }
         others.iter().filter(|other| other.uid() != pod.uid()).find_map(|other| {
             let outline = Outline::of(other)?;
             let mut other_holder = holder(&outline)?;

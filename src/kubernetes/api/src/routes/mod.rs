@@ -282,9 +282,15 @@ impl<T: Serialize + DeserializeOwned> Body for T {
     }
 }
 
+/// The `reason` of a 400's cause if the request has a field or a parameter that this master does not know.
+pub const CAUSE_UNKNOWN_INPUT: &str = "UnknownInput";
+
 /// The refusal of a body that does not have its declared type.
 pub fn invalid_body(error: serde_json::Error) -> StatusError {
-    StatusError::bad_request(format!("the body is not valid: {error}"))
+    let why = error.to_string();
+    let refusal = StatusError::bad_request(format!("the body is not valid: {why}"));
+    // serde tells this failure from others only in its text.
+    if why.starts_with("unknown field") { refusal.with_cause(CAUSE_UNKNOWN_INPUT, &why) } else { refusal }
 }
 
 /// A body that is not JSON. As the type of a response, it is text or a stream.

@@ -10,7 +10,7 @@ use crate::routes::Pairs;
 
 /// No release has this name. Its [`ListRevisions`] has a `ticket`, which says when an apply began.
 pub const TICKET_NAME: &str = "-";
-/// Carries that ticket in an [`Apply`]. Older masters would refuse a parameter, and it differs when a command is repeated.
+/// Carries that ticket in an [`Apply`]. It is no parameter, because it differs when a command is repeated.
 pub const TICKET_HEADER: &str = "barque-ticket";
 
 crate::routes! {
@@ -24,7 +24,7 @@ crate::routes! {
     /// One revision, with the present state of its workloads.
     GetRevision { namespace: String, name: String, revision: u64 } =
         GET "/releases/{namespace}/{name}" if "revision" => 200 Revision, PerObject, Always;
-    /// What `barque ps` prints. Masters up to 0.5.0 lack it.
+    /// What `barque ps` prints.
     GetReleaseStatus { namespace: String, name: String } =
         GET "/releases/{namespace}/{name}/status" => 200 status::Status, PerObject, Always;
     /// Undoes the revisions after `to`, provided that `revision` still is the newest.
@@ -95,8 +95,9 @@ pub struct Revision {
     pub kept: Vec<String>,
     #[serde(default)]
     pub workloads: Vec<Workload>,
-    /// Only of a single revision, and not from masters of 0.2.0.
-    pub objects: Option<Vec<Member>>,
+    /// Empty in a list of revisions.
+    #[serde(default)]
+    pub objects: Vec<Member>,
 }
 
 /// An object of a release.

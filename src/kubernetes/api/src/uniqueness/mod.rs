@@ -157,10 +157,10 @@ impl Exclusive {
     ///
     /// Of two twins that have both not started, neither may: either could have been allowed to a moment ago.
     pub fn blocks(&self, pod: Holder<'_>, other: Holder<'_>) -> bool {
-        let came_first = pod.has_started && !other.has_started;
         match self {
-            Self::Identity(_) | Self::Key(_) | Self::Claim(_) => !came_first,
-            Self::NodeClaim(_) => !came_first && pod.node != other.node,
+            Self::Identity(_) | Self::Key(_) | Self::Claim(_) => !pod.has_started || other.has_started,
+            // Pods that shared a claim before it was enforced go on.
+            Self::NodeClaim(_) => !pod.has_started && pod.node != other.node,
             Self::Replica(_) => !pod.has_started && other.is_ending,
         }
     }

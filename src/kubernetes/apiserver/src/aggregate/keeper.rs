@@ -16,7 +16,6 @@ use barque_pipeline::pipeline::{DeleteOptions, Door, Patch, Pipeline, RequestCon
 use barque_store::{Snapshot, Term};
 use futures::StreamExt;
 use serde_json::{Value, json};
-use tracing::warn;
 
 use super::metrics::count_outage;
 use super::{AUTOMANAGED, Availability, Remote, STORAGE, check, local_services};
@@ -76,21 +75,6 @@ impl Keeper {
     ];
     /// How often extensions are checked when nothing changes.
     pub const CHECK_PERIOD: Duration = Duration::from_secs(10);
-
-    /// Runs until it is dropped.
-    #[deprecated(since = "0.3.0", note = "call `pass` from a `barque_runtime::Loop`")]
-    pub async fn run(&self, term: Option<Term>) {
-        let view = self.pipeline.store().view();
-        let mut changes = view.subscribe_to(Self::WATCHES);
-        loop {
-            if let Err(error) = self.pass(term, &view.snapshot()).await {
-                warn!(%error, "reconciling API services failed, will retry");
-            }
-            if let Ok(Err(_)) = tokio::time::timeout(Self::CHECK_PERIOD, changes.changed()).await {
-                return;
-            }
-        }
-    }
 
     /// Registers what is served here, and checks each extension once.
     pub async fn pass(&self, term: Option<Term>, snapshot: &Snapshot) -> Result<(), StatusError> {

@@ -30,7 +30,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use tracing::{Instrument as _, error, error_span};
 
-use super::apply::{Caller, command, is_apply};
+use super::apply::{Caller, is_apply};
 use super::body::BodyError;
 use super::expiry::{self, Expiry};
 use super::info::{self, method_verb};
@@ -224,8 +224,7 @@ impl Api {
         let mut parts = parts;
         if is_apply(&route) {
             let request = self.audit_request(audit_id, &user, &asked, &route, &parts);
-            let may_predate_images = command::may_predate_images(&parts);
-            parts.extensions.insert(Arc::new(Caller { request, proof: self.proof(&parts), may_predate_images }));
+            parts.extensions.insert(Arc::new(Caller { request, proof: self.proof(&parts) }));
         }
         let is_lasting = asked.verb == "watch" || is_stream(&route) || self.extension(&route).is_some();
         let has_token = is_lasting && parts.extensions.get::<PeerUser>().is_none();

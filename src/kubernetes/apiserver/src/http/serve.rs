@@ -31,7 +31,6 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::apply::command::ImageCalls;
 use super::cork::Corked;
 use super::expiry::{Expiring, Expiry};
 use super::leave::Departure;
@@ -242,15 +241,10 @@ async fn connection(
     let departure = Departure::new(&api.shedding.connections(), &api.draining, options, is_http2, api.pipeline.world());
     let departure = Arc::new(departure);
     let (answering, asked, slot) = (Arc::clone(api), Arc::clone(&departure), Arc::clone(slot));
-    let image_calls = Arc::new(ImageCalls::default());
     let service = service_fn(move |mut request: Request<Incoming>| {
         asked.asked();
         if let Some(end) = certificate_end {
             answering.metrics.certificate_used(end.saturating_sub(answering.pipeline.world().now().as_second()));
-        }
-        image_calls.observe(request.uri().path());
-        if request.uri().path() == barque_api::manifest::APPLY_PATH {
-            request.extensions_mut().insert(Arc::clone(&image_calls));
         }
         request.extensions_mut().insert(PeerAddress(address));
         request.extensions_mut().insert(Arc::clone(&expiry));

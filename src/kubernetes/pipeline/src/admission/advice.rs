@@ -1,6 +1,6 @@
 //! [`Advice`] for what a team's defaults stop outside admission: in validation, in RBAC and in the network.
 
-use barque_api::legacy::kubernetes::above_limit;
+use barque_api::upstream_wording::above_limit;
 use barque_api::validation::Fields as _;
 use barque_api::{FieldError, Object};
 use barque_store::Snapshot;

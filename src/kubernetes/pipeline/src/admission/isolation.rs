@@ -1,7 +1,7 @@
 //! `NamespaceIsolation`: applies the rules of [`barque_teams`] to what users write.
 
-use std::fmt::Display;
-use std::sync::{Arc, OnceLock};
+use std::fmt::{self, Display};
+use std::sync::Arc;
 
 use barque_api::traefik::{INGRESS_ROUTES, RESOURCES};
 use barque_api::{Object, StatusError};
@@ -22,8 +22,32 @@ use crate::request::{Admission, AdmissionRequest, Admitted};
 const TAKEN: Table<u64> = Table::new(registry::NAMES_TAKEN);
 const LAST: &str = "last";
 
-/// Tells the cluster's own names and ports, once the master knows them.
-pub(crate) type Reservations = OnceLock<Box<dyn Fn() -> Reserved + Send + Sync>>;
+/// Tells the cluster's own names and ports, which change with its masters. By default there are none.
+#[derive(Clone)]
+pub struct Reservations(Arc<dyn Fn() -> Reserved + Send + Sync>);
+
+impl Reservations {
+    /// `current` is called for each write that takes a name or a port.
+    pub fn new(current: impl Fn() -> Reserved + Send + Sync + 'static) -> Self {
+        Self(Arc::new(current))
+    }
+
+    fn current(&self) -> Reserved {
+        (self.0)()
+    }
+}
+
+impl Default for Reservations {
+    fn default() -> Self {
+        Self::new(Reserved::default)
+    }
+}
+
+impl fmt::Debug for Reservations {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.current(), formatter)
+    }
+}
 
 /// The authorizer's question about a right. Without a namespace it is about the whole cluster.
 pub(crate) fn question(right: Right, namespace: &str) -> Attributes {
@@ -33,7 +57,7 @@ pub(crate) fn question(right: Right, namespace: &str) -> Attributes {
 
 pub(super) struct NamespaceIsolation {
     pub authorizer: Arc<dyn Authorizer>,
-    pub reservations: Arc<Reservations>,
+    pub reservations: Reservations,
 }
 
 /// Where an object has its Pod; a Pod is its own.
@@ -83,10 +107,6 @@ impl NamespaceIsolation {
             self.authorizer.authorize(user, &asked, request.snapshot) == Decision::Allow
         })
     }
-
-    fn reserved(&self) -> Reserved {
-        self.reservations.get().map(|reserved| reserved()).unwrap_or_default()
-    }
 }
 
 impl Admission for NamespaceIsolation {
@@ -99,7 +119,7 @@ impl Admission for NamespaceIsolation {
         let storage = &*request.target.resource.storage;
         let is_checked = matches!(storage, NAMESPACES | SERVICES | INGRESSES)
             || pod_path(storage).is_some()
-            || (RESOURCES.contains(&storage) && self.reserved().traefik_resources);
+            || RESOURCES.contains(&storage);
         // A status can bring annotations along.
         let is_whole = matches!(request.subresource, "" | "status");
         !request.context.trusted && request.operation.is_write() && is_whole && is_checked
@@ -135,7 +155,6 @@ impl Admission for NamespaceIsolation {
         }
         if pod_path(storage).is_none()
             && let Some(what) = traefik::overreach(snapshot, storage, object, old)
-            && self.reserved().traefik_resources
             && !self.has(request, Right::AnyAddress)
         {
             return Err(refuse(&format_args!("{what} reaches beyond the namespace; ask a cluster administrator")));
@@ -146,7 +165,7 @@ impl Admission for NamespaceIsolation {
         if !takes_names && ports.is_empty() && paths.is_ok() {
             return Ok(Admitted::default());
         }
-        let (reserved, is_bound) = (self.reserved(), !self.has(request, Right::AnyAddress));
+        let (reserved, is_bound) = (self.reservations.current(), !self.has(request, Right::AnyAddress));
         if !ports.is_empty() {
             ports.check_own(snapshot, &reserved).map_err(|why| refuse(&why))?;
             ports.check_loopback(snapshot, namespace).map_err(|why| refuse(&why))?;

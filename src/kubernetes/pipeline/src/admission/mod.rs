@@ -41,14 +41,10 @@ use arc_swap::ArcSwap;
 use barque_api::validation::pod::MIRROR;
 use barque_api::world::World;
 use barque_api::{Object, Registry};
-
-use crate::auth::Authorizer;
-use crate::outbound::failures::Failures;
-use crate::request::{Admission, AdmissionRequest, Operation};
-
 pub use events::{DEFAULT_BUCKETS, EventLimit, LimitType};
 pub use image_policy::ImagePolicyOptions;
-pub(crate) use isolation::{Reservations, question};
+pub use isolation::Reservations;
+pub(crate) use isolation::question;
 pub use node_selector::{CLUSTER_DEFAULT, Labels, parse_labels};
 pub use options::{AdmissionOptions, Exemptions, PluginProblem, PodSecurityOptions};
 pub use pod_security::{InvalidPolicy, Level, LevelVersion, Version};
@@ -56,6 +52,10 @@ pub(crate) use priority::SYSTEM_CLASSES;
 pub(crate) use service_account::{ACCOUNTS, DEFAULT as DEFAULT_ACCOUNT, VOLUME as TOKEN_VOLUME, account_of};
 pub(crate) use storage::BETA_CLASS;
 pub use toleration_limits::TolerationLimits;
+
+use crate::auth::Authorizer;
+use crate::outbound::failures::Failures;
+use crate::request::{Admission, AdmissionRequest, Operation};
 
 /// Storage name of namespaces.
 pub(crate) const NAMESPACES: &str = "namespaces";
@@ -71,7 +71,7 @@ pub(crate) struct Parts<'a> {
     pub authorizer: &'a Arc<dyn Authorizer>,
     pub registry: &'a Arc<ArcSwap<Registry>>,
     pub world: &'a World,
-    pub reservations: &'a Arc<Reservations>,
+    pub reservations: &'a Reservations,
     pub failures: &'a Arc<Failures>,
 }
 
@@ -134,8 +134,8 @@ const ALL: &[Plugin] = &[
     on("PodTopologyLabels", |_| Arc::new(scheduling::PodTopologyLabels)),
     on("NodeDeclaredFeatureValidator", |_| Arc::new(nodes::NodeDeclaredFeatures)),
     on("PodResizeValidator", |_| Arc::new(nodes::PodResize)),
-    off(barque_teams::PLUGIN, |parts| {
-        let (authorizer, reservations) = (Arc::clone(parts.authorizer), Arc::clone(parts.reservations));
+    on(barque_teams::PLUGIN, |parts| {
+        let (authorizer, reservations) = (Arc::clone(parts.authorizer), parts.reservations.clone());
         Arc::new(isolation::NamespaceIsolation { authorizer, reservations })
     }),
     on("MutatingAdmissionPolicy", |parts| {

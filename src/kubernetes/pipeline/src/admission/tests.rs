@@ -11,8 +11,8 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 
 use super::{
-    AdmissionOptions, Parts, builtin, certificates, images, lifecycle, network, node_restriction, nodes, owners,
-    priority, quota, runtime_class, scheduling, service_account, storage, tolerations,
+    AdmissionOptions, Parts, Reservations, builtin, certificates, images, lifecycle, network, node_restriction, nodes,
+    owners, priority, quota, runtime_class, scheduling, service_account, storage, tolerations,
 };
 use crate::auth::{Attributes, Authorizer, Decision, User};
 use crate::pipeline::{Admission, AdmissionRequest, Notes, Operation, RequestContext, Target};
@@ -106,7 +106,7 @@ fn most_plugins_have_nothing_to_do_with_a_config_map() {
         authorizer: &authorizer,
         registry: &registry,
         world: &world,
-        reservations: &Arc::default(),
+        reservations: &Reservations::default(),
         failures: &Arc::default(),
     };
     let plugins = builtin(&parts);

@@ -150,9 +150,9 @@ impl Connector {
             route.map_err(|why| OutboundError::Dial { address: server.to_string(), source: io::Error::other(why) })?;
         let transport = match &route {
             Route::Direct => dial(server).await?,
-            Route::Agent(port) => tunnel(pods, port, self.allows_loopback()).await?,
+            Route::Agent(port) => tunnel(pods, port).await?,
             Route::DirectThenAgent(port) => {
-                let paths = vec![dial(server).boxed(), tunnel(pods, port, self.allows_loopback()).boxed()];
+                let paths = vec![dial(server).boxed(), tunnel(pods, port).boxed()];
                 first_success(paths, AGENT_STAGGER).await?
             }
             Route::AgentThenDirect(port) => return self.agent_then_direct(pods, server, port).await,
@@ -160,41 +160,26 @@ impl Connector {
         self.secure(transport).await
     }
 
-    /// An old agent's loopback relay comes last: it misses servers bound to the Pod's address.
     async fn agent_then_direct(
         &self,
         pods: &PodAccess,
         server: &HostPort,
         port: &PodPort,
     ) -> Result<Stream, OutboundError> {
-        let mut relay_error = None;
         let direct = async {
             tokio::time::timeout(FALLBACK_TIMEOUT, self.direct(server)).await.unwrap_or_else(|elapsed| {
                 Err(OutboundError::Dial { address: server.to_string(), source: elapsed.into() })
             })
         };
-        let mut paths = vec![self.relayed(pods, port, false).boxed(), direct.boxed()];
-        if self.allows_loopback() {
-            let relay =
-                async { self.relayed(pods, port, true).await.inspect_err(|error| relay_error = Some(error.again())) };
-            paths.push(relay.boxed());
-        }
-        let connected = first_success(paths, FALLBACK_STAGGER).await;
-        // An old agent's first error only says that it is old.
-        connected.map_err(|first| relay_error.unwrap_or(first))
-    }
-
-    /// Administrators register webhooks and extension servers; users choose what a proxy reaches.
-    fn allows_loopback(&self) -> bool {
-        matches!(self.location, Location::Service { .. })
+        first_success(vec![self.relayed(pods, port).boxed(), direct.boxed()], FALLBACK_STAGGER).await
     }
 
     async fn direct(&self, server: &HostPort) -> Result<Stream, OutboundError> {
         self.secure(dial(server).await?).await
     }
 
-    async fn relayed(&self, pods: &PodAccess, port: &PodPort, allow_loopback: bool) -> Result<Stream, OutboundError> {
-        self.secure(tunnel(pods, port, allow_loopback).await?).await
+    async fn relayed(&self, pods: &PodAccess, port: &PodPort) -> Result<Stream, OutboundError> {
+        self.secure(tunnel(pods, port).await?).await
     }
 
     async fn secure(&self, stream: Box<dyn Transport>) -> Result<Stream, OutboundError> {
@@ -209,8 +194,8 @@ impl Connector {
     }
 }
 
-async fn tunnel(pods: &PodAccess, port: &PodPort, allow_loopback: bool) -> Result<Box<dyn Transport>, OutboundError> {
-    let opened = tokio::time::timeout(DIAL_TIMEOUT, Tunnel::open(&*pods.dialer, port, allow_loopback)).await;
+async fn tunnel(pods: &PodAccess, port: &PodPort) -> Result<Box<dyn Transport>, OutboundError> {
+    let opened = tokio::time::timeout(DIAL_TIMEOUT, Tunnel::open(&*pods.dialer, port)).await;
     match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(tunnel) => Ok(Box::new(tunnel)),
         Err(source) => Err(OutboundError::Dial { address: port.address.to_string(), source }),

@@ -39,15 +39,7 @@ pub struct PodPort {
 #[async_trait]
 pub trait PodDialer: Send + Sync + 'static {
     /// Connects, sends `input` and returns what the Pod sends.
-    ///
-    /// Older agents can connect only to the Pod's loopback interface. They
-    /// are used only if `allow_loopback` is set.
-    async fn dial(
-        &self,
-        to: &PodPort,
-        allow_loopback: bool,
-        input: mpsc::Receiver<Bytes>,
-    ) -> Result<FromPort, StatusError>;
+    async fn dial(&self, to: &PodPort, input: mpsc::Receiver<Bytes>) -> Result<FromPort, StatusError>;
 }
 
 /// The connection. Dropping it ends the stream.
@@ -58,9 +50,9 @@ pub(super) struct Tunnel {
 }
 
 impl Tunnel {
-    pub(super) async fn open(dialer: &dyn PodDialer, to: &PodPort, allow_loopback: bool) -> io::Result<Self> {
+    pub(super) async fn open(dialer: &dyn PodDialer, to: &PodPort) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED);
-        let output = dialer.dial(to, allow_loopback, receiver).await.map_err(io::Error::other)?;
+        let output = dialer.dial(to, receiver).await.map_err(io::Error::other)?;
         Ok(Self { input: PollSender::new(sender), output: output.fuse().boxed(), unread: Bytes::new() })
     }
 }

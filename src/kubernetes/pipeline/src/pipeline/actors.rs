@@ -1,4 +1,4 @@
-//! Who the built-in writers are to admission and audit, with the option `identities.kubernetes`.
+//! Who the built-in writers are to admission and audit.
 //!
 //! The names are those of Kubernetes with `--use-service-account-credentials`. Anybody with a token of such an
 //! account has the same name, so a name grants nothing: the rights of a built-in writer come from
@@ -141,38 +141,20 @@ fn is_update(component: &str, write: &Write, subresource: &str) -> bool {
 }
 
 impl Pipeline {
-    /// Says whether `identities.kubernetes` is on. Only the first call counts.
-    pub fn set_kubernetes_identities(&self, is_on: bool) {
-        self.kubernetes_identities.get_or_init(|| is_on);
-    }
-
-    /// Whether `identities.kubernetes` is on.
-    pub fn has_kubernetes_identities(&self) -> bool {
-        self.kubernetes_identities.get() == Some(&true)
-    }
-
-    /// As [`RequestContext::internal`], with the user that the cluster's options give the component.
+    /// As [`RequestContext::internal`], with the component's own user.
     #[must_use]
     pub fn context_of(&self, component: &str, term: Option<Term>) -> RequestContext {
-        if self.has_kubernetes_identities() {
-            RequestContext::internal_as(user_of(component), component, term)
-        } else {
-            RequestContext::internal(component, term)
-        }
+        RequestContext::internal_as(user_of(component), component, term)
     }
 
     /// The user as whom a controller asks an extension API server. `account` is its account in kube-system.
     pub fn controller_user(&self, account: &str) -> User {
-        if self.has_kubernetes_identities() {
-            user_of(account)
-        } else {
-            User::master(&service_account_user(NAMESPACE, account))
-        }
+        user_of(account)
     }
 
     /// As [`Pipeline::context_of`], for a write that may be a node's.
     pub(super) fn context_of_write(&self, component: &str, term: Term, write: &Write) -> RequestContext {
-        let is_for_node = self.has_kubernetes_identities() && matches!(component, KUBELET | NODE_LEASES);
+        let is_for_node = matches!(component, KUBELET | NODE_LEASES);
         let node = is_for_node.then(|| node_of(component, write, &self.store.view().snapshot())).flatten();
         let Some(node) = node else { return self.context_of(component, Some(term)) };
         let groups = vec![NODES.to_owned(), AUTHENTICATED.to_owned()];

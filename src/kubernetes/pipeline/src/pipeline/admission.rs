@@ -7,7 +7,9 @@ use barque_runtime::ingress::{Addon, ROUTES};
 use barque_store::Snapshot;
 use tokio::time::Instant;
 
-use super::{Admission, AdmissionRequest, Admitted, Notes, Operation, Pipeline, RequestContext, Target, meta};
+use super::{
+    Admission, AdmissionRequest, Admitted, Notes, Operation, Pipeline, RequestContext, Target, meta, network_policies,
+};
 use crate::admission::metrics::{self, PluginMeter, Step};
 
 impl Pipeline {
@@ -56,6 +58,7 @@ impl Pipeline {
     pub(super) fn admit(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<Admitted, StatusError> {
         request.notes.validating.set(true);
         self.check_escalation(request, object)?;
+        network_policies::check(request, object)?;
         let first = Instant::now();
         let mut began = first;
         let mut admitted = Admitted::default();

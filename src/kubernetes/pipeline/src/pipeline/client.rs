@@ -63,7 +63,7 @@ impl PipelineClient {
             let (context, target) = (&context, &target);
             async move { pipeline.patch(context, target, door, &Patch { kind, body }).await }
         };
-        let is_scaling = pipeline.has_kubernetes_identities() && actors::is_scaling(source.0, &write);
+        let is_scaling = actors::is_scaling(source.0, &write);
         let written: Written = match write.kind {
             WriteKind::Create(object) => pipeline.create(&context, &target, object).await?,
             WriteKind::Update(object) => pipeline.update(&context, &target, Door::Main, object).await?,
@@ -153,7 +153,7 @@ impl Client for PipelineClient {
         writes: Vec<Write>,
     ) -> Vec<Result<Arc<Record>, StatusError>> {
         // Each audit event needs its whole Pod.
-        let items = if self.pipeline.writers_log().is_some() {
+        let items = if self.pipeline.audit_log().is_some() {
             writes.into_iter().map(Item::Single).collect()
         } else {
             self.pipeline.share_templates(&self.pipeline.context_of(source.0, Some(term)), writes)

@@ -7,7 +7,7 @@ use barque_runtime::{Write, WriteKind};
 use serde_json::{Value, json};
 
 use super::{Pipeline, RequestContext, Target, Written, actors, attributes, scale_of};
-use crate::audit::{self, Audit, Stage, Trail};
+use crate::audit::{self, Stage, Trail};
 
 /// The trail of a write that is under way.
 pub(super) struct WriteTrail {
@@ -16,14 +16,9 @@ pub(super) struct WriteTrail {
 }
 
 impl Pipeline {
-    /// The audit log, if it records built-in writers. Under their earlier names, no audit policy expects them.
-    pub(super) fn writers_log(&self) -> Option<&Audit> {
-        self.audit_log().filter(|_| self.has_kubernetes_identities())
-    }
-
     /// Records that a write was received, if the policy wants it.
     pub(super) async fn begin_trail(&self, context: &RequestContext, write: &Write) -> Option<WriteTrail> {
-        let log = self.writers_log()?;
+        let log = self.audit_log()?;
         // Internal records are not resources of the API.
         let target = self.target(write.resource, &write.namespace, &write.name).ok()?;
         let (verb, subresource) = actors::request_of(&context.field_manager, write);

@@ -1,6 +1,5 @@
 //! What a node takes with it when it is drained or deleted. Another crate knows that; this tells the client.
 
-use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::{Object, Reason, StatusError};
 use barque_store::{Record, Snapshot};
 use serde_json::Value;
@@ -20,13 +19,8 @@ pub struct Departure {
 }
 
 impl Pipeline {
-    /// Lets `check` judge the node of a name when it is cordoned, drained or deleted. Only the first call counts.
-    pub fn check_departures_with(&self, check: fn(&Snapshot, &str, Timestamp) -> Departure) {
-        self.departure_check.get_or_init(|| check);
-    }
-
     fn departure(&self, snapshot: &Snapshot, node: &str) -> Departure {
-        self.departure_check.get().map(|check| check(snapshot, node, self.world.now())).unwrap_or_default()
+        self.options.checks.departure.map(|check| check(snapshot, node, self.world.now())).unwrap_or_default()
     }
 
     /// Never a refusal: the machine may be gone already.

@@ -1,13 +1,14 @@
-//! Warns a writer of what is stored, but will be ignored or undone. Never a refusal: earlier releases took it all.
+//! Warns a writer of what is stored, but will be ignored or undone. Never a refusal: Kubernetes takes it all.
 
-use barque_api::Object;
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::validation::Fields as _;
+use barque_api::{Object, StatusError};
 use barque_runtime::ingress::Addon;
 use barque_store::Snapshot;
 
 use super::releases::needs::{TEMPLATED, pod_spec};
 use super::services::SERVICES;
-use super::{AdmissionRequest, Operation, Pipeline};
+use super::{AdmissionRequest, Departure, Operation, Pipeline};
 
 /// What the controllers that run in this cluster know of a write.
 #[derive(Debug, Clone, Copy, Default)]
@@ -16,20 +17,19 @@ pub struct WriteChecks {
     pub service: Option<fn(&Object) -> Vec<String>>,
     /// Whether an edit will be undone. It takes the storage name, the old object, and the new one unless it is deleted.
     pub edit: Option<fn(&str, &Object, Option<&Object>) -> Option<String>>,
+    /// May refuse a release's rollback. It takes each restored object, and the live one.
+    pub rollback: Option<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
+    /// What would be lost with the node of a name when it is cordoned, drained or deleted.
+    pub departure: Option<fn(&Snapshot, &str, Timestamp) -> Departure>,
 }
 
 impl Pipeline {
-    /// Adds the warnings of `checks` to users' writes. Only the first call counts.
-    pub fn check_writes_with(&self, checks: WriteChecks) {
-        self.write_checks.get_or_init(|| checks);
-    }
-
     pub(super) fn warn_of_ignored(&self, request: &AdmissionRequest<'_>, object: &Object) {
         if request.context.trusted || !matches!(request.subresource, "" | "scale") {
             return;
         }
         let (storage, notes) = (&*request.target.resource.storage, request.notes);
-        let checks = self.write_checks.get().copied().unwrap_or_default();
+        let checks = self.options.checks;
         let (old, new) = match request.operation {
             Operation::Create | Operation::Update => (request.old, Some(object)),
             Operation::Delete => (Some(object), None),
@@ -63,16 +63,18 @@ fn missing_runtime_class(snapshot: &Snapshot, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use barque_store::Limits;
     use serde_json::json;
 
     use super::*;
+    use crate::options::PipelineOptions;
     use crate::pipeline::Door;
     use crate::testing::{Cluster, deployment};
 
     #[tokio::test]
     async fn a_write_that_has_no_effect_is_stored_with_a_warning() {
-        let cluster = Cluster::start().await;
-        cluster.pipeline.check_writes_with(WriteChecks { service: None, edit: Some(|_, _, _| Some("undone".into())) });
+        let checks = WriteChecks { edit: Some(|_, _, _| Some("undone".into())), ..WriteChecks::default() };
+        let cluster = Cluster::with(PipelineOptions { checks, ..PipelineOptions::default() }, Limits::default()).await;
         let mut workload = deployment("web");
         workload["spec"]["template"]["spec"]["runtimeClassName"] = json!("vm");
         let created = cluster.create("deployments.apps", workload).await.expect("created");

@@ -32,6 +32,7 @@ mod measured;
 mod memo;
 mod meta;
 mod model;
+mod network_policies;
 mod patch;
 mod pod_status;
 mod pods;
@@ -53,12 +54,10 @@ mod tests;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
 use barque_api::{Object, Registry, StatusError};
 use barque_runtime::forecast::Forecaster;
-use barque_store::{Snapshot, Store};
-use barque_teams::Reserved;
+use barque_store::Store;
 use barque_teams::rights::Right;
 pub use bootstrap::{ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_NAME, MasterIdentity, reconcile_rbac};
 pub use client::PipelineClient;
@@ -76,7 +75,7 @@ pub use scale::scale_of;
 pub use unstored::{Heard, Settle, name_kind};
 
 use crate::admission::metrics::PluginMeter;
-use crate::admission::{self as plugins, Parts, Reservations};
+use crate::admission::{self as plugins, Parts};
 use crate::audit;
 use crate::auth::{Attributes, Authorizer, Authorizers, Decision, Identity, RbacAuthorizer, UserRules, authz};
 use crate::options::PipelineOptions;
@@ -112,14 +111,9 @@ pub struct Pipeline {
     /// A plugin was added, whose `handles` may read any part of the old object.
     has_custom_admission: bool,
     quorum: Arc<QuorumMonitor>,
+    // The last three need the pipeline first. What depends on one fails until it is set.
     forecaster: OnceLock<Arc<dyn Forecaster>>,
-    strict_releases: OnceLock<bool>,
-    kubernetes_identities: OnceLock<bool>,
-    rollback_check: OnceLock<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
-    departure_check: OnceLock<fn(&Snapshot, &str, Timestamp) -> Departure>,
-    write_checks: OnceLock<WriteChecks>,
     measurements: OnceLock<Arc<dyn Measurements>>,
-    reservations: Arc<Reservations>,
     /// The API server's, for what the leader does for a user. The authenticator may hold the pipeline.
     front: OnceLock<(Weak<dyn Identity>, Option<audit::Audit>)>,
 }
@@ -133,14 +127,13 @@ impl Pipeline {
         let authorizers = Arc::new(Authorizers::standard(Arc::clone(&rbac)));
         let authorizer: Arc<dyn Authorizer> = Arc::clone(&authorizers) as _;
         let catalog = custom::Catalog::new(registry);
-        let reservations = Arc::default();
         let outbound = Arc::new(Outbound::new(Arc::clone(&store)));
         let parts = Parts {
             options: &options.admission,
             authorizer: &authorizer,
             registry: catalog.shared(),
             world: &world,
-            reservations: &reservations,
+            reservations: &options.reserved,
             failures: &outbound.failures,
         };
         let admission = plugins::builtin(&parts);
@@ -166,35 +159,9 @@ impl Pipeline {
             has_custom_admission: false,
             quorum: Arc::default(),
             forecaster: OnceLock::new(),
-            strict_releases: OnceLock::new(),
-            kubernetes_identities: OnceLock::new(),
-            rollback_check: OnceLock::new(),
-            departure_check: OnceLock::new(),
-            write_checks: OnceLock::new(),
             measurements: OnceLock::new(),
-            reservations,
             front: OnceLock::new(),
         }
-    }
-
-    /// Lets `check` refuse a release's rollback, given each restored object and the live one. Only the first call counts.
-    pub fn check_rollbacks_with(&self, check: fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>) {
-        self.rollback_check.get_or_init(|| check);
-    }
-
-    /// Says which names and ports are the cluster's own. Only the first call counts.
-    pub fn reserve(&self, reserved: impl Fn() -> Reserved + Send + Sync + 'static) {
-        self.reservations.get_or_init(|| Box::new(reserved));
-    }
-
-    /// Says whether `releases.strict` is on. Only the first call counts.
-    pub fn set_strict_releases(&self, is_on: bool) {
-        self.strict_releases.get_or_init(|| is_on);
-    }
-
-    /// Whether `releases.strict` is on.
-    pub fn has_strict_releases(&self) -> bool {
-        self.strict_releases.get() == Some(&true)
     }
 
     /// Says how users are authenticated and audited. Only the first call counts.
@@ -204,7 +171,7 @@ impl Pipeline {
 
     /// Whether the rules of [`barque_teams`] hold.
     pub fn isolates_namespaces(&self) -> bool {
-        self.options.admission.is_on(barque_teams::PLUGIN, false)
+        self.options.admission.is_on(barque_teams::PLUGIN, true)
     }
 
     /// Refuses a user who lacks a right in the whole cluster, if namespaces are isolated.

@@ -16,7 +16,7 @@ use super::rule::Scope;
 
 /// The storage names of routes.
 pub const ROUTES: [&str; 2] = ["ingresses.networking.k8s.io", INGRESS_ROUTES];
-/// The environment variable that the add-on's container has with `traefik.strict`.
+/// The environment variable that the add-on's container has if it serves Traefik's resources and guards.
 pub const STRICT_MARKER: &str = "BARQUE_STRICT";
 /// The environment variable that the add-on's container has if it reads guards from its ConfigMap.
 pub const GUARD_FILE_MARKER: &str = "BARQUE_GUARD_FILE";
@@ -63,7 +63,8 @@ impl<'a> Addon<'a> {
         Some(Self { snapshot, provider, by_host: OnceCell::new() })
     }
 
-    /// Whether `traefik.strict` is in effect.
+    /// Whether the deployed Traefik has [`STRICT_MARKER`]. In an upgraded cluster, it may lack that until a leader of
+    /// this release has replaced it, and routes are then served without their restrictions.
     pub fn is_strict(&self) -> bool {
         self.provider.is_strict
     }

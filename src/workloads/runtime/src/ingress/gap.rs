@@ -12,8 +12,8 @@ pub enum Gap {
     NoClass(String),
     #[error("Traefik has none of its entry points; use web or websecure")]
     NoEntryPoint,
-    #[error("Middlewares, TLSOptions and IngressRoutes need `barque cluster config set traefik.strict=true`")]
-    NotOptedIn,
+    #[error("Traefik is deployed as an earlier release left it; the leader updates it while ingress.enabled is true")]
+    Outdated,
     #[error("Middlewares, TLSOptions and IngressRoutes need all of Traefik's CRDs, and {0} is missing")]
     NoDefinition(&'static str),
     #[error("the {kind} {reference} does not exist")]

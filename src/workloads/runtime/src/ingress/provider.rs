@@ -49,7 +49,7 @@ impl<'a> Provider<'a> {
 
     pub fn check_definitions(&self) -> Result<(), Gap> {
         if !self.is_strict && !self.has_flag("--providers.kubernetescrd") {
-            return Err(Gap::NotOptedIn);
+            return Err(Gap::Outdated);
         }
         let missing = RESOURCES.into_iter().find(|name| self.snapshot.find(crd::STORAGE, "", name).is_none());
         missing.map_or(Ok(()), |name| Err(Gap::NoDefinition(name)))

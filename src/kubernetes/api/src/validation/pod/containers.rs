@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::super::ambiguous::BEGINS_ANEW;
 use super::super::{Fields, Path, Report, rules};
 use super::{Context, environment, handlers, security, volumes};
-use crate::legacy::kubernetes::above_limit;
 use crate::names;
 use crate::quantity::Quantity;
+use crate::upstream_wording::above_limit;
 
 const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
 const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];

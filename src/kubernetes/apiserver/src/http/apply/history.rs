@@ -44,8 +44,7 @@ impl Api {
                 }
                 continue;
             }
-            let (mut item, mut details, hooks) =
-                (summary(release), release.details(&snapshot)?, release.hooks(&snapshot)?);
+            let (mut item, mut details, hooks) = (summary(release), release.details.clone(), release.hooks(&snapshot)?);
             if let Some(hooks) = &hooks {
                 item["hooks"] = json!(hooks.runs);
             }
@@ -56,7 +55,8 @@ impl Api {
             }
             if wanted.is_some() {
                 item["details"] = json!(details);
-                item["strict"] = json!(self.pipeline.has_strict_releases());
+                // Commands of 0.6.0 read it.
+                item["strict"] = json!(true);
                 item["workloads"] = json!(workloads(&self.pipeline, &snapshot, release));
                 item["objects"] = json!(release.objects);
                 if switch(&call.query, "changes")? {
@@ -109,7 +109,7 @@ impl Api {
     /// Secrets and their keys.
     async fn hidden_entry(&self, user: &User, snapshot: &Snapshot, release: &Release) -> Result<Value, StatusError> {
         let mut entry = json!({"name": release.name, "revision": release.revision});
-        let (own, hook) = (release.details(snapshot)?.output, release.hooks(snapshot)?.and_then(|hooks| hooks.output));
+        let (own, hook) = (release.details.output.clone(), release.hooks(snapshot)?.and_then(|hooks| hooks.output));
         self.add_outputs(user, &mut entry, own, hook).await;
         Ok(entry)
     }

@@ -4,7 +4,6 @@
 //! authorized and audited as if it were applied alone.
 
 mod changes;
-pub(super) mod command;
 mod history;
 mod hooks;
 mod options;
@@ -70,7 +69,6 @@ const SUMMARIZED_ERRORS: usize = 10;
 pub(super) struct Caller {
     pub request: audit::Request,
     pub proof: Proof,
-    pub may_predate_images: bool,
 }
 
 pub(super) fn is_apply(route: &Route) -> bool {
@@ -138,15 +136,10 @@ impl Api {
         }
         let mut intent = None;
         if let Some(ReleaseOptions { name, namespace: home, is_default, policy, waits, prune }) = release {
-            let mut asked = Asked::default();
-            (asked.name, asked.is_default, asked.namespace, asked.context) =
-                (&name, is_default, home.as_deref(), namespace);
+            let asked = Asked { name: &name, is_default, namespace: home.as_deref(), context: namespace };
             let proof = caller.proof.clone().acting_as(&caller.request.user, impersonate::wanted(&call.headers)?);
             let intent = intent.insert(self.pipeline.intent(&request, &items, asked, policy, waits)?.proven_by(proof));
             intent.set_hooks(hooks, &items.split_off(members));
-            if caller.may_predate_images {
-                intent.protect_images();
-            }
             if let Some(ticket) = call.headers.get(releases::TICKET_HEADER) {
                 intent.began_at(ticket.to_str().unwrap_or_default().parse()?);
             }

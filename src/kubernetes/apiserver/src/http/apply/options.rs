@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use barque_api::routes::CAUSE_UNKNOWN_INPUT;
 use barque_api::{StatusError, names};
 use barque_pipeline::pipeline::releases::Policy;
 
@@ -69,7 +70,9 @@ impl ReleaseOptions {
 pub(super) fn refuse_unknown(query: &Query, known: &[&str]) -> Result<(), StatusError> {
     match query.pairs().into_iter().find(|(name, _)| !known.contains(&name.as_str())) {
         Some((name, _)) => {
-            Err(StatusError::bad_request(format!("unknown query parameter {name:?}; supported: {}", known.join(", "))))
+            let why = format!("unknown query parameter {name:?}");
+            let refusal = StatusError::bad_request(format!("{why}; supported: {}", known.join(", ")));
+            Err(refusal.with_cause(CAUSE_UNKNOWN_INPUT, &why))
         }
         None => Ok(()),
     }

@@ -10,7 +10,6 @@ use barque_pipeline::options::PipelineOptions;
 use barque_pipeline::outbound::{ClientConfig, FromPort, JsonCaller as _, PodDialer, PodPort};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
-use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -23,19 +22,13 @@ use crate::testing::{Cluster, add_node, add_pod};
 /// Connects only the Pod `good`, to a local server.
 struct Agent {
     server: SocketAddr,
-    allowed_loopback: Mutex<Vec<bool>>,
 }
 
 #[async_trait]
 impl PodDialer for Agent {
-    async fn dial(
-        &self,
-        to: &PodPort,
-        allow_loopback: bool,
-        mut input: mpsc::Receiver<Bytes>,
-    ) -> Result<FromPort, StatusError> {
+    async fn dial(&self, to: &PodPort, mut input: mpsc::Receiver<Bytes>) -> Result<FromPort, StatusError> {
         match to.pod.name.as_str() {
-            "good" => self.allowed_loopback.lock().push(allow_loopback),
+            "good" => {}
             "hung" => std::future::pending().await,
             _ => return Err(StatusError::bad_request("connection refused")),
         }
@@ -60,7 +53,7 @@ async fn a_pod_with_a_unique_address_is_reached_without_its_agent() {
     for name in ["hung", "refusing"] {
         let options = ServerOptions { proxy_to_loopback: true, ..ServerOptions::default() };
         let cluster = Cluster::with(PipelineOptions::default(), options, barque_store::Limits::default()).await;
-        let agent = Arc::new(Agent { server: server.address, allowed_loopback: Mutex::default() });
+        let agent = Arc::new(Agent { server: server.address });
         cluster.pipeline.outbound().reach_pods(agent, Vec::new());
         add_node(&cluster, "there", "", "docker://28").await;
         add_pod(&cluster, name, "there", &server.address.ip().to_string()).await;
@@ -74,9 +67,9 @@ async fn webhooks_and_proxies_fail_over_to_a_working_pod() {
     let options = ServerOptions { proxy_to_loopback: true, ..ServerOptions::default() };
     let cluster = Cluster::with(PipelineOptions::default(), options, barque_store::Limits::default()).await;
     let server = server(&["hook.default.svc"], true).await;
-    let agent = Arc::new(Agent { server: server.address, allowed_loopback: Mutex::default() });
+    let agent = Arc::new(Agent { server: server.address });
     let outbound = cluster.pipeline.outbound();
-    outbound.reach_pods(agent.clone(), Vec::new());
+    outbound.reach_pods(agent, Vec::new());
     add_node(&cluster, "there", "", "docker://28").await;
     let mut endpoints = Vec::new();
     for name in ["hung", "refusing", "good"] {
@@ -100,5 +93,4 @@ async fn webhooks_and_proxies_fail_over_to_a_working_pod() {
     assert_eq!(outbound.post(&config, body.clone(), Duration::from_mins(1)).await.unwrap(), body);
     let proxied = cluster.get("/api/v1/namespaces/default/services/https:hook:443/proxy/openapi/v2").await;
     assert_eq!(proxied.expect(200)["swagger"], "2.0");
-    assert_eq!(*agent.allowed_loopback.lock(), [true, false], "a proxy never reaches a Pod's loopback");
 }

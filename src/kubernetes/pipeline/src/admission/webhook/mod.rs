@@ -20,11 +20,15 @@ mod tests;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use barque_api::legacy::kubernetes::webhook_failure;
 use barque_api::patch::{self, PatchType};
+use barque_api::upstream_wording::webhook_failure;
 use barque_api::{Object, Registry, Resource, StatusError, managed};
 use barque_store::Snapshot;
+use hooks::{Hook, HookKind, Hooks};
+pub(super) use review::{Review, namespace_of, take_back};
+pub(super) use rules::{Asked, Rule};
 use serde_json::json;
+use verdict::Verdict;
 
 use crate::admission::metrics;
 use crate::audit::PATCHES;
@@ -33,10 +37,6 @@ use crate::outbound::ClientConfig;
 use crate::outbound::failures::Failures;
 pub use crate::request::Reinvocation;
 use crate::request::{Admission, AdmissionRequest, Admitted, NoAnswer, Operation, Question, Retry};
-use hooks::{Hook, HookKind, Hooks};
-pub(super) use review::{Review, namespace_of, take_back};
-pub(super) use rules::{Asked, Rule};
-use verdict::Verdict;
 
 /// Resources that webhooks are never asked about, so that a broken one can be
 /// repaired.

@@ -114,7 +114,7 @@ impl Pipeline {
             *kept = Some(why.to_owned());
             return Ok(Plan::default());
         }
-        if let Some(check) = self.rollback_check.get() {
+        if let Some(check) = self.options.checks.rollback {
             check(snapshot, &restored, live.as_deref())?;
         }
         let (Some(record), Some(live)) = (record, live) else {

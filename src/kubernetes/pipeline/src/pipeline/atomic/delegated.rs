@@ -93,7 +93,7 @@ impl Pipeline {
         let identity = self.front.get().and_then(|(identity, _)| identity.upgrade());
         let identity =
             identity.ok_or_else(|| StatusError::new(Reason::ServiceUnavailable, "the API is not served yet"))?;
-        // Earlier clusters have pipelines whose short-lived credentials end before their rollouts.
+        // Only where users are kept apart: elsewhere, a short-lived credential may end before its rollout.
         let now = self.isolates_namespaces().then(|| self.world.now().as_second());
         proof.check(&*identity, &self.store.view().snapshot(), now).map_err(|why| refused(&why))
     }

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use barque_api::resource::split_api_version;
-use barque_api::traefik::{K3S_LABEL, NAMESPACE};
 use barque_api::validation::Fields as _;
-use barque_runtime::ingress::Addon;
 use barque_store::{Record, Snapshot};
 use serde_json::Value;
 
@@ -40,7 +38,6 @@ pub(super) fn warnings(snapshot: &Snapshot, record: &Record) -> BTreeSet<String>
         "statefulsets.apps" => {
             found.extend(spec.list("volumeClaimTemplates").iter().filter_map(of_template));
         }
-        "networkpolicies.networking.k8s.io" => found.extend(of_policy(snapshot, spec)),
         _ => {}
     }
     let Some(pod) = pod_spec(record.key(), &object) else { return found };
@@ -68,16 +65,6 @@ fn of_claim(snapshot: &Snapshot, metadata: &Value, spec: &Value) -> Option<Strin
         || snapshot.find("storageclasses.storage.k8s.io", "", class).is_some()
         || snapshot.list("persistentvolumes", None).any(|it| it.text(&["spec", "storageClassName"]) == class);
     (!can_bind).then(|| format!("the StorageClass {class} does not exist; remove {place} to get the default"))
-}
-
-fn of_policy(snapshot: &Snapshot, spec: &Value) -> Option<String> {
-    let (key, value) = K3S_LABEL;
-    let mut peers = spec.list("ingress").iter().flat_map(|rule| rule.list("from"));
-    let has_label = |pod: &Record| pod.text(&["metadata", "labels", key]) == value;
-    let admits_nothing = peers.any(|it| it.at("podSelector").at("matchLabels").text(key) == value)
-        && Addon::of(snapshot).is_some_and(|addon| !addon.is_strict())
-        && !snapshot.list("pods", Some(NAMESPACE)).any(|pod| has_label(pod));
-    admits_nothing.then(|| format!("Traefik has the label {key}={value} only with the setting traefik.strict"))
 }
 
 /// Only for the labels that k3s sets. Nodes with others may join later.

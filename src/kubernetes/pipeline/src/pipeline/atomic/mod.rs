@@ -25,17 +25,19 @@ mod trails;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use action::Action;
 use barque_api::quota::QUOTAS;
 use barque_api::{Object, Reason, Resource, StatusError, managed, manifest};
 use barque_faults::Place;
 use barque_store::{EventKind, Key, Record, RememberedOutcome, RequestId, Revision, Txn, TxnOutcome};
-use serde_json::{Value, json};
-use tokio::time::Instant;
-
 pub(super) use hold::DelayBudget;
+use hold::Hold;
 pub use recording::{Intent, Recorded};
 pub use resolve::{Address, resolve};
+use serde_json::{Value, json};
 pub(crate) use stage::uncommitted;
+use stage::{Stage, holds};
+use tokio::time::Instant;
 pub use trails::Trails;
 
 use super::execute::{Attempts, Plan, Planned, fenced, remaining};
@@ -43,9 +45,6 @@ use super::patch::{Manner, read_intent};
 use super::releases::health::configuration;
 use super::{Door, Fingerprint, Notes, Pipeline, RequestContext, Target, model, shown};
 use crate::admission::{ACCOUNTS, DEFAULT_ACCOUNT};
-use action::Action;
-use hold::Hold;
-use stage::{Stage, holds};
 
 /// The stored size of all objects of a request. With their keys and conditions
 /// they stay below the limit of a Raft proposal.
@@ -371,7 +370,7 @@ impl Pipeline {
             return Err(target.conflict("metadata.resourceVersion is set, but the object does not exist"));
         }
         // ConfigMaps and Secrets are staged before workloads.
-        let stamp = configuration::stamp(&stage.base, &stage.snapshot, key, &intent, self.has_strict_releases());
+        let stamp = configuration::stamp(&stage.base, &stage.snapshot, key, &intent);
         let manner = Manner::LikeKubectl { with_duplicates: has_duplicates.then_some(&whole), stamp };
         match self.plan_intent(context, &target, Door::Main, &stage.snapshot, notes, &intent, manner)? {
             Planned::Write(plan) => self.check_size(&plan).map(|()| plan),

@@ -73,14 +73,13 @@ impl Handover {
     }
 
     /// Adds the changed records before the last operation, which is the new revision.
-    pub fn stage(&self, stage: &mut Stage) -> Result<(), StatusError> {
+    pub fn stage(&self, stage: &mut Stage) {
         let last = stage.ops.pop();
         for loser in &self.losers {
             let old = stage.base.get(&loser.key()).map(|old| Precondition::Revision(loser.key(), old.revision()));
             stage.preconditions.extend(old);
-            stage.ops.push(loser.put_with(&loser.details(&stage.base)?));
+            stage.ops.push(loser.put());
         }
         stage.ops.extend::<Option<Op>>(last);
-        Ok(())
     }
 }

@@ -14,7 +14,7 @@ use crate::pipeline::services::SERVICES;
 use crate::pipeline::{Pipeline, attributes};
 
 impl Pipeline {
-    /// With `releases.strict`, rejects each Service that adds a port which it would not get. Returns whether any is.
+    /// Rejects each Service that adds a port which it would not get. Returns whether any is.
     /// A port that it lacked before only gets a warning, so that a running release can be applied again.
     pub(super) fn fails_preflight(&self, items: &mut [Item], stage: &Stage) -> bool {
         let snapshot = &stage.snapshot;
@@ -47,7 +47,7 @@ impl Pipeline {
                     let mut lacked = (*before).get(name).into_iter().flat_map(|it| &it.taken);
                     let is_new = !lacked.any(|it| it.number == port.number && it.protocol == port.protocol);
                     // A rollback restores what it can.
-                    let may_refuse = self.has_strict_releases() && matches!(item.action, Action::Apply);
+                    let may_refuse = matches!(item.action, Action::Apply);
                     if is_new && may_refuse && !ports::may_be_freed(port, &name.namespace) {
                         refused.push(port);
                     } else {

@@ -20,7 +20,7 @@ use crate::pipeline::releases::health::{Health, JOBS, health, is_available};
 use crate::pipeline::releases::identity::{Asked, Identity, identify, label};
 use crate::pipeline::releases::protect::{Protected, against_removing, is_lasting};
 use crate::pipeline::releases::{
-    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, Ticket, hooks, images, order, retention, revert,
+    self, Applier, Changed, Member, Phase, Policy, RELEASES, Release, Ticket, hooks, order, retention, revert,
 };
 use crate::pipeline::{Pipeline, RequestContext};
 
@@ -61,8 +61,6 @@ pub struct Intent {
     pub(super) hooks: Hooks,
     /// The objects of an apply's hooks. They are no members, even if they were.
     pub(super) hook_keys: HashSet<Key>,
-    /// See [`Intent::protect_images`].
-    pub(super) protects_images: bool,
     /// See [`Intent::began_at`].
     pub(super) ticket: Option<Ticket>,
 }
@@ -79,29 +77,6 @@ pub(super) struct Undoing {
 }
 
 impl Intent {
-    /// The release lives in the request's namespace if an object does, else in the first object's, else in `default`.
-    #[deprecated(since = "0.3.0", note = "depends on the order of the objects; use `Pipeline::intent`")]
-    pub fn new(
-        request: &RequestContext,
-        items: &[Item],
-        namespace: &str,
-        name: &str,
-        policy: Policy,
-        waits: bool,
-    ) -> Self {
-        let used: Vec<&str> =
-            addresses(items).map(|address| &*address.key.object.namespace).filter(|used| !used.is_empty()).collect();
-        let namespace = if used.contains(&namespace) { namespace } else { used.first().copied().unwrap_or("default") };
-        Self {
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            field_manager: request.field_manager.to_string(),
-            policy,
-            waits,
-            ..Self::default()
-        }
-    }
-
     /// The same for a request with this credential, which an automatic rollback checks again.
     #[must_use]
     pub fn proven_by(self, proof: Proof) -> Self {
@@ -112,11 +87,6 @@ impl Intent {
     pub fn set_hooks(&mut self, hooks: Hooks, items: &[Item]) {
         self.hooks = hooks;
         self.hook_keys = addresses(items).map(|address| address.key.clone()).collect();
-    }
-
-    /// Says that the request is from a command that may know neither pins nor shipped images.
-    pub fn protect_images(&mut self) {
-        self.protects_images = true;
     }
 
     /// Says when the apply's command began. It then replaces no apply that began later.
@@ -178,7 +148,7 @@ impl Pipeline {
         // A part of a release may have some of its hooks, which are no members.
         for head in heads.iter_mut().filter(|_| asked.is_default) {
             let Some(hooks) = head.hooks(&snapshot)? else { continue };
-            if head.details(&snapshot)?.is_removal {
+            if head.details.is_removal {
                 continue;
             }
             let found = resolve(&hooks.objects, &hooks.namespace, &self.registry(), &snapshot);
@@ -210,7 +180,7 @@ impl Pipeline {
             return Err(StatusError::new(Reason::NotFound, format!("namespace {namespace:?} has no release {name:?}")));
         };
         let earlier = head.hooks(&snapshot)?.unwrap_or_default();
-        let hooks = if head.details(&snapshot)?.is_removal {
+        let hooks = if head.details.is_removal {
             hooks::continued(earlier)
         } else {
             hooks::inherited(earlier, "post-delete", latest + 1, Outcome::Pending)
@@ -281,7 +251,6 @@ impl Pipeline {
         }
         let contents: Vec<Changed> =
             items.iter().filter_map(|item| changed(item, stage, &intent.field_manager)).collect();
-        let lost_images = if intent.protects_images { images::check(&contents)? } else { Vec::new() };
         let handover = handover(items, &contents, intent, head.as_ref(), stage, request.force)?;
         if let Some(why) = &intent.ambiguity {
             return intent.unrecorded(StatusError::new(Reason::Conflict, why.clone()));
@@ -316,6 +285,11 @@ impl Pipeline {
             objects: members(items, intent, head.as_ref(), stage),
             kept: intent.kept.iter().cloned().chain(kept).take(MAX_KEPT).collect(),
             pruned: items.iter().filter(|item| item.is_pruned()).filter(is_deleted).map(Item::display).collect(),
+            details: RevisionDetails {
+                is_removal: intent.is_removal,
+                returns_to: intent.undoing.as_ref().map(|undoing| undoing.to),
+                ..RevisionDetails::default()
+            },
         };
         // Hooks alone prove no right to anything.
         let is_checked = self.isolates_namespaces() || items.is_empty();
@@ -347,7 +321,6 @@ impl Pipeline {
             // One part of a release does not overtake another.
             stage.ops.extend(turn.put.filter(|_| !intent.is_partial));
         }
-        recorded.warnings.extend(lost_images);
         if intent.policy.rollback
             && self.isolates_namespaces()
             && intent.proof.as_ref().is_some_and(|it| it.expires_before(end))
@@ -357,7 +330,7 @@ impl Pipeline {
                 .push("your credential expires before the timeout; a failure after that is not rolled back".to_owned());
         }
         if recorded.created {
-            handover.stage(stage)?;
+            handover.stage(stage);
             recorded.warnings.extend(handover.warnings);
         }
         let is_early = |item: &&Item| {
@@ -453,10 +426,10 @@ fn stage_revision(
             return Ok(Recorded { release: Some(head), created: false, warnings });
         }
         preconditions.extend(stage.base.get(&head.key()).map(|old| Precondition::Revision(head.key(), old.revision())));
-        let keeps_message = intent.undoing.is_none() && !is_open(&head);
-        let stored = head.details(&stage.base)?;
-        let mut details = if keeps_message { stored.clone() } else { RevisionDetails::default() };
-        details.output = stored.output;
+        // The details go with the message.
+        if intent.undoing.is_some() || is_open(&head) {
+            head.details = RevisionDetails { output: head.details.output.take(), ..RevisionDetails::default() };
+        }
         if let Some(undoing) = &intent.undoing {
             head.phase = Phase::RolledBack;
             head.message.clone_from(&undoing.reason);
@@ -471,16 +444,14 @@ fn stage_revision(
             head.phase = Phase::Superseded;
             head.message = format!("superseded by revision {}", release.revision);
         }
-        ops.push(head.put_with(&details));
+        ops.push(head.put());
     }
     next.output = None;
     ops.extend(release.put_hooks(&next));
 
-    let mut details = RevisionDetails::default();
-    (details.is_removal, details.returns_to) = (intent.is_removal, intent.undoing.as_ref().map(|it| it.to));
-    details.must_keep_running = releases::health::exits::must_keep_running(&stage.base, &release, contents)?;
+    release.details.must_keep_running = releases::health::exits::must_keep_running(&stage.base, &release, contents)?;
     let size = |op: &Op| if let Op::Put(_, draft) = op { draft.len() } else { 0 };
-    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put_with(&details));
+    let used = stage.bytes + ops.iter().map(size).sum::<usize>() + size(&release.put());
     let too_large = |what: &str| {
         let why = format!("with {what}, the objects take more than {MAX_STORED_BYTES} bytes; split the release");
         StatusError::new(Reason::RequestEntityTooLarge, why)
@@ -490,7 +461,7 @@ fn stage_revision(
     }
     let make_room = |ops: &[Op], release: &Release, copies: Option<&Op>| {
         let mut after = Snapshot::clone(&stage.base);
-        ops.iter().chain(copies).chain([&release.put_with(&details)]).for_each(|op| after.stage(op));
+        ops.iter().chain(copies).chain([&release.put()]).for_each(|op| after.stage(op));
         retention::make_room(&after, &release.namespace_uid)
     };
     let mut copies = (!contents.is_empty()).then(|| release.put_contents(contents));
@@ -515,7 +486,7 @@ fn stage_revision(
     ops.extend(copies);
     ops.extend(room.expired.into_iter().map(Op::Delete));
     // Last, where `Pipeline::recorded` looks for it.
-    ops.push(release.put_with(&details));
+    ops.push(release.put());
     stage.preconditions.extend(preconditions);
     stage.ops.extend(ops);
     Ok(Recorded { release: Some(release), created: true, warnings })

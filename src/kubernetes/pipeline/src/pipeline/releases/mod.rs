@@ -8,7 +8,6 @@ mod access;
 pub mod health;
 pub(super) mod hooks;
 pub(super) mod identity;
-pub(super) mod images;
 mod leftovers;
 pub(super) mod needs;
 pub(super) mod order;
@@ -30,8 +29,6 @@ pub use record::{
     Applier, CONTENTS, Changed, Member, Phase, Policy, RELEASES, Release, changes, read_head, read_heads, read_list,
     undecided,
 };
-#[expect(deprecated, reason = "kept for callers of 0.2.0")]
-pub use record::{head, heads, list};
 pub use retention::expired;
 pub use revert::{Undo, undo};
 pub use watcher::{UNWATCHED, is_watched, watcher};

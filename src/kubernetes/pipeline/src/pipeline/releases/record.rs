@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use barque_api::legacy;
 use barque_api::manifest::RevisionDetails;
+use barque_api::migrate;
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Key, ObjectName, Op, Record, Snapshot};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,6 @@ use crate::auth::User;
 use crate::auth::proof::Proof;
 
 const REVISIONS: Table<Release> = Table::new(registry::RELEASES);
-const DETAILED: Table<Detailed> = Table::new(registry::RELEASES);
 const CHANGES: Table<Vec<Changed>> = Table::new(registry::RELEASE_CONTENTS);
 /// The internal resource of [`Release`] records.
 pub const RELEASES: &str = REVISIONS.resource();
@@ -64,14 +63,8 @@ pub struct Release {
     pub kept: Vec<String>,
     /// The objects that it pruned.
     pub pruned: Vec<String>,
-}
-
-/// The whole record of a revision. Masters up to 0.4.0 write and rewrite it without `details`.
-#[derive(Serialize, Deserialize)]
-struct Detailed {
-    #[serde(flatten)]
-    release: Release,
-    details: Option<RevisionDetails>,
+    /// What its message says, for programs.
+    pub details: RevisionDetails,
 }
 
 /// Who applied a revision: a stored [`User`].
@@ -104,7 +97,7 @@ impl From<&Applier> for User {
 }
 
 impl Applier {
-    /// A user who has shown this credential. It goes into [`Applier::extra`], which earlier versions pass on unread.
+    /// A user who has shown this credential. It goes into [`Applier::extra`].
     pub(in crate::pipeline) fn new(user: &User, proof: Option<&Proof>) -> Self {
         let mut applier = Self::from(user);
         applier.extra.remove(PROOF);
@@ -217,26 +210,14 @@ impl Release {
 
     /// The value in a record of [`RELEASES`].
     pub fn decode(record: &Record) -> Result<Self, DecodeError> {
-        REVISIONS.decode(record)
+        let mut release = REVISIONS.decode(record)?;
+        if record.field(&["value", "details"]).is_none() {
+            release.details = migrate::revision_details(&release.message);
+        }
+        Ok(release)
     }
 
-    /// The details in a record of [`RELEASES`].
-    pub fn decode_details(record: &Record) -> Result<RevisionDetails, DecodeError> {
-        let Detailed { release, details } = DETAILED.decode(record)?;
-        Ok(details.unwrap_or_else(|| legacy::releases::details(&release.message)))
-    }
-
-    /// Its details, in the snapshot that it was read from.
-    pub fn details(&self, snapshot: &Snapshot) -> Result<RevisionDetails, DecodeError> {
-        snapshot.get(&self.key()).map_or_else(|| Ok(RevisionDetails::default()), |record| Self::decode_details(record))
-    }
-
-    /// The operation that stores it with its details.
-    pub fn put_with(&self, details: &RevisionDetails) -> Op {
-        DETAILED.put(&self.record_name(), &Detailed { release: self.clone(), details: Some(details.clone()) })
-    }
-
-    /// The operation that stores it without details.
+    /// The operation that stores it.
     pub fn put(&self) -> Op {
         REVISIONS.put(&self.record_name(), self)
     }
@@ -293,27 +274,9 @@ pub fn read_heads(snapshot: &Snapshot) -> Vec<Result<Release, DecodeError>> {
     newest.into_values().map(Release::decode).collect()
 }
 
-/// See [`read_list`].
-#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_list`")]
-pub fn list(snapshot: &Snapshot, namespace: &str, name: Option<&str>) -> Vec<Release> {
-    stored(snapshot, namespace, name).iter().flat_map(|record| Release::decode(record)).collect()
-}
-
-/// See [`read_head`].
-#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_head`")]
-pub fn head(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Release> {
-    read_head(snapshot, namespace, name).ok()?
-}
-
 /// As [`read_heads`], but fails if one cannot be decoded.
 pub(crate) fn all_heads(snapshot: &Snapshot) -> Result<Vec<Release>, DecodeError> {
     read_heads(snapshot).into_iter().collect()
-}
-
-/// See [`read_heads`].
-#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_heads`")]
-pub fn heads(snapshot: &Snapshot) -> Vec<Release> {
-    read_heads(snapshot).into_iter().flatten().collect()
 }
 
 /// The revisions that stand or fall with the last one: itself and, if it is armed, the armed ones
@@ -346,8 +309,8 @@ mod tests {
     fn the_revisions_of_releases_are_read_with_their_details() {
         let mut detailed = 0;
         for (_, snapshot) in crate::released::clusters() {
-            let revisions = crate::released::values(&DETAILED, &snapshot);
-            detailed += revisions.iter().filter(|revision| revision.details.is_some()).count();
+            assert!(!crate::released::values(&REVISIONS, &snapshot).is_empty());
+            detailed += REVISIONS.records(&snapshot).filter_map(|record| record.field(&["value", "details"])).count();
         }
         assert!(detailed > 0, "no release has stored details");
     }
@@ -356,10 +319,15 @@ mod tests {
     fn the_message_counts_only_where_no_details_are_stored() {
         let (release, mut snapshot) =
             (Release { message: "removal".to_owned(), ..Release::default() }, Snapshot::default());
-        for (op, is_removal) in [(release.put(), true), (release.put_with(&RevisionDetails::default()), false)] {
+        let without =
+            Table::<Value>::new(registry::RELEASES).put(&release.record_name(), &json!({"message": "removal"}));
+        for (op, is_removal) in [(without, true), (release.put(), false)] {
             snapshot.stage(&op);
-            assert_eq!(release.details(&snapshot).unwrap().is_removal, is_removal);
-            assert_eq!(Release::decode(snapshot.get(&release.key()).unwrap()).unwrap(), release);
+            let details = RevisionDetails { is_removal, ..RevisionDetails::default() };
+            assert_eq!(
+                Release::decode(snapshot.get(&release.key()).unwrap()),
+                Ok(Release { details, ..release.clone() })
+            );
         }
     }
 
@@ -383,14 +351,12 @@ mod tests {
     #[test]
     fn details_keep_their_stored_form() {
         let mut stored = serde_json::to_value(Release::default()).unwrap();
-        assert_eq!(Detailed::deserialize(&stored).unwrap().details, None);
         stored["details"] = json!({
             "isRemoval": true, "returnsTo": 2, "isPreexisting": true, "isUnwatched": true, "warnings": ["a"],
         });
-        assert_eq!(serde_json::to_value(Detailed::deserialize(&stored).unwrap()).unwrap(), stored);
+        assert_eq!(serde_json::to_value(Release::deserialize(&stored).unwrap()).unwrap(), stored);
         stored["details"]["output"] =
             json!({"namespace": "n", "pod": "p", "container": "c", "log": "l", "logError": "e", "probe": "h"});
-        assert_eq!(serde_json::to_value(Detailed::deserialize(&stored).unwrap()).unwrap(), stored);
-        assert_eq!(Release::deserialize(&stored).unwrap(), Release::default());
+        assert_eq!(serde_json::to_value(Release::deserialize(&stored).unwrap()).unwrap(), stored);
     }
 }

@@ -109,7 +109,7 @@ pub fn expired(snapshot: &Snapshot) -> Vec<Key> {
             expired.extend(revisions.iter().chain(contents).map(|record| record.key().clone()));
         }
     }
-    // A master of 0.3.0 deletes a revision without its hooks.
+    // Also those whose revision is gone.
     let orphans = HOOKS.records(snapshot).filter(|record| {
         !namespaces.contains(identity(record).0) || snapshot.find(RELEASES, "", &record.key().object.name).is_none()
     });

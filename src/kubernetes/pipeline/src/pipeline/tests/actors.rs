@@ -36,7 +36,6 @@ async fn admission_and_audit_see_the_requests_of_kubernetes() {
     let policy = Policy::parse("{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Request}]}").unwrap();
     let identity: Arc<dyn Identity> = Arc::new(Authenticator::new(TokenFile::parse("").unwrap()));
     pipeline.serve_users(&identity, Some(Audit::new(policy, Arc::clone(&kept) as _)));
-    pipeline.set_kubernetes_identities(true);
     let cluster = Cluster { store, pipeline: Arc::new(pipeline) };
     cluster
         .put("serviceaccounts", "default", json!({"metadata": {"name": "default", "namespace": "default", "uid": "1"}}))
@@ -81,7 +80,6 @@ async fn admission_and_audit_see_the_requests_of_kubernetes() {
 #[tokio::test]
 async fn the_name_of_a_controller_grants_nothing() {
     let cluster = Cluster::start().await;
-    cluster.pipeline.set_kubernetes_identities(true);
     let (inside, target) = (cluster.pipeline.context_of("acme", None), cluster.target("configmaps", "default", ""));
     let outside = RequestContext::for_user(Arc::clone(&inside.user));
     let refusal = cluster.pipeline.create(&outside, &target, parse(config_map("a"))).await.unwrap_err();

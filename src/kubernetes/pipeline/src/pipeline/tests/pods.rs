@@ -2,10 +2,11 @@
 
 use barque_api::Reason;
 use barque_api::patch::PatchType;
-use barque_store::Store as _;
+use barque_store::{Limits, Store as _};
 use serde_json::{Value, json};
 
-use crate::pipeline::{DeleteOptions, Departure, Door, Patch, RequestContext};
+use crate::options::PipelineOptions;
+use crate::pipeline::{DeleteOptions, Departure, Door, Patch, RequestContext, WriteChecks};
 use crate::testing::{Cluster, deployment, parse, pod};
 
 async fn bind(cluster: &Cluster, name: &str, node: &str) -> Result<(), barque_api::StatusError> {
@@ -196,11 +197,12 @@ async fn evictions_are_charged_to_the_budget() {
 
 #[tokio::test]
 async fn a_node_with_a_last_copy_warns_and_holds_its_drain() {
-    let cluster = Cluster::start().await;
+    let checks = WriteChecks {
+        departure: Some(|_, node, _| Departure { warning: Some(node.into()), is_handing_over: true }),
+        ..WriteChecks::default()
+    };
+    let cluster = Cluster::with(PipelineOptions { checks, ..PipelineOptions::default() }, Limits::default()).await;
     let context = Cluster::context();
-    cluster
-        .pipeline
-        .check_departures_with(|_, node, _| Departure { warning: Some(node.into()), is_handing_over: true });
     for name in ["a", "b"] {
         cluster.create("pods", pod(name)).await.expect("created");
         bind(&cluster, name, "n1").await.expect("bound");

@@ -16,7 +16,7 @@ use crate::pipeline::releases::record::{Changed, Release, read_list};
 /// Raising it restarts a workload. It is a number, because a digest would let its readers guess a password. No field
 /// manager owns it, so that no apply drops it.
 pub const STAMP: &[&str] = &["spec", "template", "metadata", "annotations", "barque.dev/configuration"];
-/// On a workload, it overrides `releases.strict`.
+/// On a workload, any value but `true` keeps its Pods running.
 const RESTART_ON_CHANGE: &str = "barque.dev/restart-on-change";
 
 /// A ConfigMap or Secret, or one of its entries.
@@ -81,13 +81,13 @@ fn inputs<'a>(namespace: &str, spec: &'a Value, container: &'a Value) -> Vec<Inp
 }
 
 /// The [`STAMP`] for applying `manifest`: a new one if the transaction changes what the workload has read.
-pub fn stamp(before: &Snapshot, after: &Snapshot, workload: &Key, manifest: &Object, is_strict: bool) -> Option<i64> {
+pub fn stamp(before: &Snapshot, after: &Snapshot, workload: &Key, manifest: &Object) -> Option<i64> {
     let is_lasting = LASTING.contains(&&*workload.resource);
     let live = before.get(workload).filter(|_| is_lasting)?.object_once();
     let (spec, present) = (live.get(&["spec", "template", "spec"])?, live.text(STAMP).parse::<i64>().ok());
     let mut all = containers(spec).flat_map(|it| inputs(&workload.object.namespace, spec, it));
     // What is being pruned may yet be spared.
-    let restarts = manifest.annotation(RESTART_ON_CHANGE).map_or(is_strict, |it| it == "true")
+    let restarts = manifest.annotation(RESTART_ON_CHANGE).is_none_or(|it| it == "true")
         && all.any(|it| after.get(&it.key).is_some() && it.value_in(before) != it.value_in(after));
     // A rollback lowers the stamp, but not the generation, so no number is used twice.
     if restarts { Some(live.generation().max(present.unwrap_or(0)).saturating_add(1)) } else { present }

@@ -44,8 +44,8 @@ fn is_recorded(snapshot: &Snapshot, workload: &Record) -> bool {
     let revisions = with_prefix(snapshot, &format!("{}.", namespace.uid()));
     let heads = revisions.chunk_by(|one, next| identity(one) == identity(next)).filter_map(|release| release.last());
     // A revision that cannot be decoded gets no verdict, and its controller reports it.
-    let mut details = heads.flat_map(|head| Release::decode_details(head));
-    details.any(|it| it.must_keep_running.iter().any(|uid| uid == workload.uid()))
+    let mut heads = heads.flat_map(|head| Release::decode(head));
+    heads.any(|head| head.details.must_keep_running.iter().any(|uid| uid == workload.uid()))
 }
 
 /// The uids of the services that must not end after a revision with these `contents`. They are recorded with it,

@@ -42,15 +42,8 @@ enum Flaw {
     Failed(String),
 }
 
-impl Flaw {
-    fn into_warning(self) -> Self {
-        let (Self::Warning(why) | Self::Waiting(why) | Self::Outage(why) | Self::Failed(why)) = self;
-        Self::Warning(why)
-    }
-}
-
-/// Unless it `is_strict`, there are only warnings.
-pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts, is_strict: bool) -> Unserved {
+/// Judges the applied `members`.
+pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts) -> Unserved {
     let applied = || members.iter().filter(|member| member.applied);
     let templates = applied().filter_map(|it| Template::of(snapshot.get(&it.key())?)).collect();
     let checks_selectors = !applied().any(|it| suggests_operator(&it.storage));
@@ -64,7 +57,7 @@ pub fn unserved(snapshot: &Snapshot, members: &[Member], forecasts: &Forecasts, 
             _ => Vec::new(),
         };
         for flaw in flaws {
-            match if is_strict { flaw } else { flaw.into_warning() } {
+            match flaw {
                 Flaw::Warning(why) => found.warnings.push(format!("{}: {why}", member.display)),
                 Flaw::Waiting(why) => found.problems.push((member.display.clone(), Health::Waiting(why))),
                 Flaw::Outage(why) => {

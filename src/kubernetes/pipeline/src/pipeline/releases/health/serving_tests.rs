@@ -13,7 +13,6 @@ struct Scene {
     snapshot: Snapshot,
     members: Vec<Member>,
     forecasts: Forecasts,
-    is_lenient: bool,
 }
 
 impl Scene {
@@ -51,7 +50,7 @@ impl Scene {
     /// The first problem or else warning starts with this text.
     #[track_caller]
     fn check(&self, expected: &str) {
-        let found = serving::unserved(&self.snapshot, &self.members, &self.forecasts, !self.is_lenient);
+        let found = serving::unserved(&self.snapshot, &self.members, &self.forecasts);
         let text = match (found.problems.first(), found.warnings.first()) {
             (Some((_, Health::Waiting(why))), _) => format!("waits: {why}"),
             (Some((_, Health::Failed(why))), _) => format!("fails: {why}"),
@@ -115,7 +114,6 @@ fn a_service_without_pods_fails_only_if_its_selector_is_wrong() {
     scene(json!({"spec": {"selector": {"app": "db"}, "clusterIP": "None"}})).check("warns");
     wrong().with("clusters.postgresql.cnpg.io", "db", json!({})).check("warns");
     wrong().with(SERVICES, "right", service(json!({"app": "web"}))).check("warns");
-    Scene { is_lenient: true, ..wrong() }.check("warns");
     let mut of_another_release = wrong().with(DEPLOYMENTS, "db", idle("db"));
     of_another_release.members.pop();
     of_another_release.check("warns");
@@ -129,7 +127,6 @@ fn an_ingress_needs_its_backends_and_a_running_addon() {
         Scene::service(json!({"ports": [{"port": 80}]})).with(INGRESSES, "site", ingress)
     };
     scene("wbe", 80, json!([{}])).check("waits: the Service wbe does not exist");
-    Scene { is_lenient: true, ..scene("api", 80, json!([{}])) }.check("warns: site: the Service api does not exist");
     scene("web", 81, json!([{}])).check("fails: the Service web has no port 81");
     scene("web", 80, json!([])).check("warns: site: it has no address");
     scene("web", 80, json!([])).with_addon(1).check("waits: it has no address yet");

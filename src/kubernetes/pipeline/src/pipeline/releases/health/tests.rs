@@ -119,9 +119,8 @@ impl Scene {
     fn record(&mut self, release: &Release, must_keep_running: Vec<String>) {
         let namespace = Object::from_value(json!({"metadata": {"name": "ns", "uid": "ns"}})).unwrap();
         self.0.stage(&Op::Put(Key::new("namespaces", "", "ns"), Draft::encode(&namespace)));
-        let mut details = RevisionDetails::default();
-        details.must_keep_running = must_keep_running;
-        self.0.stage(&release.put_with(&details));
+        let details = RevisionDetails { must_keep_running, ..RevisionDetails::default() };
+        self.0.stage(&Release { details, ..release.clone() }.put());
     }
 
     fn stuck(&self) -> Vec<String> {
