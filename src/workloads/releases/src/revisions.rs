@@ -18,6 +18,7 @@ use barque_pipeline::pipeline::{Pipeline, RequestContext, is_stale_term, release
 use barque_runtime::{DutyContext, Loop, LoopError, Pass};
 use barque_store::tables::DecodeError;
 use barque_store::{Key, Precondition, Record, RequestId, Snapshot, StoreError, View};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;

@@ -60,6 +60,18 @@ async fn a_pod_waits_until_its_twin_has_ended() {
 }
 
 #[tokio::test]
+async fn a_claim_that_is_shared_already_keeps_its_nodes_and_gets_no_other() {
+    let (store, twins) = (MemoryStore::default(), Twins::new(true));
+    put_claim(&store, "ReadWriteOnce", json!({})).await;
+    for (name, node, phase) in
+        [("one", "a", "Running"), ("two", "b", "Running"), ("next", "b", "Pending"), ("third", "c", "Pending")]
+    {
+        put_pod(&store, name, node, phase, &json!({})).await;
+    }
+    assert_eq!(held(&twins, &store, 0), ["third"]);
+}
+
+#[tokio::test]
 async fn after_a_restore_a_pod_waits_for_every_node_that_could_run_its_twin() {
     let (shared, local) = (json!({"nfs": {"server": "s", "path": "/"}}), json!({"local": {"path": "/v"}}));
     let off = json!([{"key": epoch::OUT_OF_SERVICE, "effect": "NoExecute"}]);

@@ -53,7 +53,9 @@ fn of_two_twins_at_most_one_may_start() {
     let name = String::new;
     for (one, other) in holders.iter().flat_map(|one| holders.iter().map(move |other| (*one, *other))) {
         for held in [Exclusive::Key(name()), Exclusive::Claim(name()), Exclusive::NodeClaim(name())] {
-            let may_share = matches!(held, Exclusive::NodeClaim(_)) && one.node == other.node;
+            // Both can have started on different nodes only before such claims were enforced.
+            let may_share = matches!(held, Exclusive::NodeClaim(_))
+                && (one.node == other.node || (one.has_started && other.has_started));
             assert_eq!(held.blocks(one, other) || held.blocks(other, one), !may_share, "{held} {one:?} {other:?}");
             assert!(!(held.blocks(one, other) && one.has_started && !other.has_started), "a newcomer stops no restart");
         }
