@@ -3,11 +3,9 @@
 //! New settings are a trial until the master has started with them. If it cannot, it starts
 //! with the last good ones and reports why. The start after that tries again.
 
-use std::collections::BTreeMap;
-
 use barque_admin::settings::Failure;
+use barque_config::ServerConfig;
 use barque_config::cluster_settings::{ClusterSettings, LocalCopy, Trial};
-use barque_config::{Extensions, MasterConfig, ServerConfig};
 use barque_master_core::error::ServerError;
 use barque_process::errors::chain;
 use barque_process::files::FileError;
@@ -22,16 +20,11 @@ const MAX_STARTS: u32 = 3;
 /// The settings that this process runs with, and its copy of them on disk.
 pub struct Active {
     /// The effective configuration.
-    pub master: MasterConfig,
-    /// A copy of its options of 0.3.0, for programs that were written against a release.
     pub config: ServerConfig,
-    /// Likewise for the later ones.
-    pub extensions: Extensions,
     /// The trial that failed before this start.
     pub failure: Option<Failure>,
     /// Whether the master started without ever having had the cluster's settings.
     pub is_new: bool,
-    generation: u8,
     running: ClusterSettings,
     loader: Reload,
     /// Also guards the files beside the copy.
@@ -41,7 +34,7 @@ pub struct Active {
 impl Active {
     /// Chooses between a trial and `config`, which has the last good settings.
     /// The caller must hold the data directory.
-    pub fn open(mut config: MasterConfig, loader: Reload) -> Self {
+    pub fn open(mut config: ServerConfig, loader: Reload) -> Self {
         let found = LocalCopy::read(&config.data_dir);
         let mut local = found.clone();
         let (mut running, mut failure) = (local.good.clone().unwrap_or_default(), None);
@@ -54,8 +47,8 @@ impl Active {
                 None => loader(&trial.settings).map_err(|error| chain(&error)),
             };
             match loaded {
-                Ok((loaded, _)) => {
-                    (config, running) = (loaded, trial.settings.clone());
+                Ok(loaded) => {
+                    (config, running) = (loaded.config, trial.settings.clone());
                     local.trial = Some(Trial { starts: trial.starts + 1, ..trial });
                 }
                 Err(error) => {
@@ -74,22 +67,7 @@ impl Active {
             warn!(error = chain(&error), "cannot update the copy of the cluster's settings");
         }
         let is_new = found.good.is_none() && found.trial.is_none();
-        Self {
-            config: config.base.clone(),
-            extensions: Extensions::of(&config),
-            generation: config.generation(),
-            master: config,
-            failure,
-            is_new,
-            running,
-            loader,
-            local: Mutex::new(local),
-        }
-    }
-
-    /// [`MasterConfig::generation`], computed at the start.
-    pub fn generation(&self) -> u8 {
-        self.generation
+        Self { config, failure, is_new, running, loader, local: Mutex::new(local) }
     }
 
     /// Turns the failure of a trial into a restart with the last good settings.
@@ -113,8 +91,8 @@ impl Active {
         let mut changed = local.clone();
         change(&mut changed);
         if changed != *local {
-            changed.write(&self.master.data_dir)?;
-            changed.prune(&self.master.data_dir, &self.running);
+            changed.write(&self.config.data_dir)?;
+            changed.prune(&self.config.data_dir, &self.running);
             *local = changed;
         }
         Ok(())
@@ -135,11 +113,6 @@ impl Active {
         (local.good.clone(), local.proposal.clone())
     }
 
-    /// What other masters compare their settings with.
-    pub(crate) fn digests(&self) -> BTreeMap<String, String> {
-        self.master.digests()
-    }
-
     /// Whether the master last stopped because of its address ranges.
     pub fn had_range_conflict(&self) -> bool {
         self.local.lock().has_range_conflict
@@ -152,26 +125,18 @@ impl Active {
 
     /// As [`Active::validate`]. The files that the configuration names exist while `then` runs.
     pub fn validate_then<T>(&self, settings: &ClusterSettings, then: impl FnOnce(Loaded) -> T) -> Result<T, String> {
-        self.with_validated(settings, |(config, overridden)| then(Loaded { config: config.base, overridden }))
-    }
-
-    fn with_validated<T>(
-        &self,
-        settings: &ClusterSettings,
-        then: impl FnOnce((MasterConfig, Vec<String>)) -> T,
-    ) -> Result<T, String> {
         let local = self.local.lock();
         let loaded =
-            validation::validate(&self.master, &self.loader, settings).map(then).map_err(|error| chain(&*error));
-        local.prune(&self.master.data_dir, &self.running);
+            validation::validate(&self.config, &self.loader, settings).map(then).map_err(|error| chain(&*error));
+        local.prune(&self.config.data_dir, &self.running);
         loaded
     }
 
     /// Makes a version the local copy. Returns the options that the file overrides if it is
     /// in effect already, and `None` if that takes a restart.
     pub fn adopt(&self, version: u64, settings: &ClusterSettings) -> Result<Option<Vec<String>>, String> {
-        let (config, overridden) = self.with_validated(settings, |both| both)?;
-        let is_in_effect = config.has_same_settings(&self.master);
+        let Loaded { config, overridden } = self.validate(settings)?;
+        let is_in_effect = config.has_same_settings(&self.config);
         let settings = settings.clone();
         let written = self.update(|local| {
             if is_in_effect {
@@ -192,7 +157,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::Loader;
 
     fn load(data_dir: &Path, settings: &ClusterSettings) -> ServerConfig {
         let mut document = json!({
@@ -200,14 +164,14 @@ mod tests {
             "cluster": {"listen": "0.0.0.0:2", "advertise": "m1:2"}, "tls": {"ca": "a", "certificate": "b", "key": "c"},
         });
         settings.underlay(&mut document, data_dir);
-        serde_json::from_value(document).unwrap()
+        ServerConfig::parse(document).unwrap()
     }
 
     fn start(data_dir: &Path) -> Active {
         let own = data_dir.to_owned();
-        let loader: Loader =
+        let loader: Reload =
             Box::new(move |settings: &ClusterSettings| Ok(Loaded { config: load(&own, settings), overridden: vec![] }));
-        Active::begin(load(data_dir, &barque_config::cluster_settings::local(data_dir)), loader)
+        Active::open(load(data_dir, &barque_config::cluster_settings::local(data_dir)), loader)
     }
 
     fn anonymous() -> ClusterSettings {

@@ -6,9 +6,9 @@
 //! from which everybody sees progress and differences.
 
 mod active;
-mod compat;
 mod gate;
 pub mod metrics;
+mod migrate;
 mod ranges;
 mod reconciler;
 pub mod reports;
@@ -18,10 +18,7 @@ mod validation;
 pub mod versions;
 
 pub use self::active::Active;
-pub use self::compat::{ExtendedLoader, Loader};
 pub use self::gate::Gate;
 pub use self::reconciler::Reconciler;
 pub use self::validation::{Loaded, Reload};
 pub use self::versions::{VERSIONS, read_settings};
-#[expect(deprecated, reason = "kept for callers of 0.2.0")]
-pub use self::versions::{settings_in, settings_of};

@@ -13,7 +13,8 @@ use barque_process::errors::chain;
 use barque_process::files::FileError;
 use barque_process::tick;
 use barque_raft::RaftStore;
-use barque_store::{Store, StoreError};
+use barque_store::{Snapshot, Store, StoreError};
+use barque_upgrade::Upgrader;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -22,8 +23,8 @@ use tracing::{debug, error, info, warn};
 use super::active::Active;
 use super::ranges::Ranges;
 use super::reports::{self, REPORTS, Report};
-use super::standby;
 use super::versions::{self, AUTHOR, VERSIONS, Version};
+use super::{migrate, standby};
 
 const PERIOD: Duration = Duration::from_secs(1);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,28 +42,37 @@ pub struct Reconciler {
     store: RaftStore,
     world: World,
     readiness: Arc<dyn HealthCheck>,
+    upgrader: Arc<Upgrader>,
     report: Report,
     digested: Instant,
     /// The latest version that was adopted or found unusable.
     evaluated: u64,
     /// Since when that version has been waiting for a restart.
     pending: Option<Instant>,
+    /// A version of the settings, and what this master's file implies beyond it.
+    implied: Option<(u64, Vec<String>)>,
 }
 
 impl Reconciler {
     /// Of a replica.
-    pub fn new(active: Arc<Active>, store: RaftStore, readiness: Arc<dyn HealthCheck>, world: World) -> Self {
-        let config = &active.master;
+    pub fn new(
+        active: Arc<Active>,
+        store: RaftStore,
+        readiness: Arc<dyn HealthCheck>,
+        upgrader: Arc<Upgrader>,
+        world: World,
+    ) -> Self {
+        let config = &active.config;
         let progress = Progress { name: config.name.clone(), failure: active.failure.clone(), ..Progress::default() };
         let report = Report {
             progress,
-            digests: active.digests(),
+            sections: Some(config.digests()),
             ranges: Ranges::of(config),
-            conflict: None,
             not_backed_up: reports::not_backed_up(config),
+            ..Report::default()
         };
         let digested = Instant::now();
-        Self { active, store, world, readiness, report, digested, evaluated: 0, pending: None }
+        Self { active, store, world, readiness, upgrader, report, digested, evaluated: 0, pending: None, implied: None }
     }
 
     /// To be run once the master listens. It opens the [gate](super::Gate), cancels `restart` for
@@ -80,7 +90,7 @@ impl Reconciler {
             return ServerError::Restart;
         }
         loop {
-            if let Some(reason) = standby::conflict(&self.store, &self.active.master) {
+            if let Some(reason) = standby::conflict(&self.store, &self.active.config) {
                 error!(reason, "this master has stopped serving");
                 log_failure(self.active.update(|local| local.has_range_conflict = true));
                 return ServerError::Restart;
@@ -116,11 +126,16 @@ impl Reconciler {
             return Ok(false);
         }
         // An error is in the cluster's status, and the master keeps the settings that it has.
-        if let Some(latest) = versions::latest(&self.store.view().snapshot())? {
-            self.evaluate(&latest);
+        let snapshot = self.store.view().snapshot();
+        let latest = versions::latest(&snapshot)?;
+        if let Some(latest) = &latest {
+            self.evaluate(latest);
         }
+        let latest = latest.unwrap_or_default();
         self.refresh_digest();
+        self.refresh_settled(&latest).await;
         reports::publish(&self.store, &self.world, &self.report).await?;
+        self.write_down_implied(&snapshot, &latest).await?;
         if let Some(since) = self.pending
             && self.take_turn(since).await
         {
@@ -144,7 +159,7 @@ impl Reconciler {
         if !is_current {
             // The masters of `barque dev` start together, so any may be the first to commit.
             let proposal = proposal.or_else(|| settings.is_seed().then(|| "install".to_owned()));
-            let note = proposal.unwrap_or_else(|| format!("recovered from {}", self.active.master.name));
+            let note = proposal.unwrap_or_else(|| format!("recovered from {}", self.active.config.name));
             let version = versions::next(&snapshot, &self.world, AUTHOR, &note, settings)?;
             let (preconditions, ops) = versions::append(&snapshot, &version);
             if !records::commit(&self.store, &self.world, preconditions, ops).await? {
@@ -179,8 +194,39 @@ impl Reconciler {
     fn refresh_digest(&mut self) {
         if self.digested.elapsed() >= DIGEST_PERIOD {
             self.digested = Instant::now();
-            self.report.digests.extend(self.active.digests().remove_entry("auth"));
+            self.report.sections.get_or_insert_default().extend(self.active.config.digests().remove_entry("auth"));
         }
+    }
+
+    async fn refresh_settled(&mut self, latest: &Version) {
+        let mut settled = migrate::settled(&self.active.config, &latest.settings);
+        if !settled.is_empty() {
+            let upgrader = Arc::clone(&self.upgrader);
+            if tokio::task::spawn_blocking(move || upgrader.may_roll_back()).await.unwrap_or(true) {
+                settled.clear();
+            }
+        }
+        self.report.settled = settled;
+    }
+
+    /// See [`migrate`]. A version that follows an unconfirmed one would keep that from being undone.
+    async fn write_down_implied(&mut self, snapshot: &Snapshot, latest: &Version) -> Result<(), StoreError> {
+        if self.report.settled.is_empty() || latest.unconfirmed {
+            return Ok(());
+        }
+        self.implied.take_if(|(version, _)| *version != latest.version);
+        let (_, implied) =
+            self.implied.get_or_insert_with(|| (latest.version, migrate::implied(&self.active, &latest.settings)));
+        let masters: Vec<_> = reports::all(&self.store).into_iter().map(|(_, report)| report).collect();
+        let Some(settings) = migrate::written_down(&latest.settings, latest.version, implied, &masters) else {
+            return Ok(());
+        };
+        let version = versions::next(snapshot, &self.world, AUTHOR, migrate::NOTE, settings)?;
+        let (preconditions, ops) = versions::append(snapshot, &version);
+        if records::commit(&self.store, &self.world, preconditions, ops).await? {
+            info!(version = version.version, options = ?version.changed, "recorded options in the cluster's settings");
+        }
+        Ok(())
     }
 
     fn is_leader(&self) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use barque_admin::settings::Progress;
 use barque_api::world::World;
-use barque_config::MasterConfig;
+use barque_config::ServerConfig;
 use barque_config::cluster_settings::compared_sections;
 use barque_master_core::records;
 use barque_model::member::MemberRole;
@@ -15,7 +15,7 @@ use barque_store::{Key, MasterId, Op, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::Ranges;
-use super::versions;
+use super::{migrate, versions};
 
 /// By member id.
 const TABLE: Table<Report> = Table::new(registry::SETTINGS_REPORTS);
@@ -29,8 +29,14 @@ const MANUAL: &str = "see docs/operate/cluster-settings.md";
 pub struct Report {
     /// How far it is with the latest version.
     pub progress: Progress,
-    /// By section; one at its default has none.
+    /// Digests by section; one at its default has none. `None` from a master of 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sections: Option<BTreeMap<String, String>>,
+    /// The digests that masters of 0.6.0 compare, which are computed in another way.
     pub digests: BTreeMap<String, String>,
+    /// The options that this master lets another one write into the settings; see `migrate`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settled: Vec<String>,
     /// Its address ranges.
     pub ranges: Ranges,
     /// Why the master does not serve.
@@ -39,8 +45,14 @@ pub struct Report {
     pub not_backed_up: Vec<String>,
 }
 
+impl Report {
+    fn digest(&self, section: &str) -> Option<&String> {
+        self.sections.as_ref().unwrap_or(&self.digests).get(section)
+    }
+}
+
 /// The options that name a program on the master's machine, if they are set.
-pub(crate) fn not_backed_up(config: &MasterConfig) -> Vec<String> {
+pub(crate) fn not_backed_up(config: &ServerConfig) -> Vec<String> {
     let has_hook = config.digests().contains_key("addressHook");
     let options = [(!config.fencing.command.is_empty(), "fencing.command"), (has_hook, "addressHook")];
     options.into_iter().filter(|(is_set, _)| *is_set).map(|(_, option)| option.to_owned()).collect()
@@ -54,7 +66,7 @@ pub fn of(snapshot: &Snapshot, id: MasterId) -> Option<Report> {
     })
 }
 
-/// Every master but witnesses, by id. Older versions publish no report.
+/// Every master but witnesses, by id. One that has never started has no report.
 pub fn all(store: &RaftStore) -> Vec<(MemberStatus, Option<Report>)> {
     let snapshot = store.view().snapshot();
     let masters = store.status().members.into_iter().filter(|it| it.member.role != MemberRole::Witness);
@@ -86,6 +98,9 @@ pub fn failed_master(all: &[Report], version: u64) -> Option<String> {
 /// Stores this master's report unless it is current, and deletes those of removed members.
 pub async fn publish(store: &RaftStore, world: &World, report: &Report) -> Result<(), StoreError> {
     let snapshot = store.view().snapshot();
+    let others = all(store).into_iter().filter(|(status, _)| status.member.id != store.id());
+    let digests = migrate::digests_for_old_masters(others.filter_map(|(_, report)| report));
+    let report = &Report { digests, ..report.clone() };
     if of(&snapshot, store.id()).as_ref() == Some(report) {
         return Ok(());
     }
@@ -98,11 +113,13 @@ pub async fn publish(store: &RaftStore, world: &World, report: &Report) -> Resul
 }
 
 /// The sections in which a master differs from most others, or in a tie from the first of them.
+/// Masters of 0.6.0 can be compared only with each other.
 pub fn differences(own: &Report, all: &[Report]) -> Vec<&'static str> {
+    let comparable = || all.iter().filter(|report| report.sections.is_some() == own.sections.is_some());
     let differs = |section: &&str| {
-        let digests: Vec<Option<&String>> = all.iter().map(|report| report.digests.get(*section)).collect();
+        let digests: Vec<Option<&String>> = comparable().map(|report| report.digest(section)).collect();
         let usual = digests.iter().min_by_key(|digest| Reverse(digests.iter().filter(|it| it == digest).count()));
-        usual.is_some_and(|usual| *usual != own.digests.get(*section))
+        usual.is_some_and(|usual| *usual != own.digest(section))
     };
     compared_sections().into_iter().filter(differs).collect()
 }
@@ -148,7 +165,16 @@ mod tests {
 
     fn report(digests: &[(&str, &str)]) -> Report {
         let digests = digests.iter().map(|&(section, digest)| (section.to_owned(), digest.to_owned())).collect();
-        Report { digests, ..Report::default() }
+        Report { sections: Some(digests), ..Report::default() }
+    }
+
+    #[test]
+    fn a_master_of_0_6_0_is_compared_only_with_its_like() {
+        let old =
+            |digest: &str| Report { digests: [("vip".to_owned(), digest.to_owned())].into(), ..Report::default() };
+        let all = [old("a"), old("b"), report(&[("auth", "c")])];
+        let found: Vec<_> = all.iter().map(|own| differences(own, &all)).collect();
+        assert_eq!(found, [vec![], vec!["vip"], vec![]]);
     }
 
     #[test]

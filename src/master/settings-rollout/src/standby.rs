@@ -31,7 +31,7 @@ pub fn conflict(store: &RaftStore, config: &ServerConfig) -> Option<String> {
 
 /// Whether a starting master must [`wait`].
 pub fn is_needed(store: &RaftStore, active: &Active) -> bool {
-    active.had_range_conflict() || conflict(store, &active.master).is_some()
+    active.had_range_conflict() || conflict(store, &active.config).is_some()
 }
 
 /// Waits until there is no conflict. False if the master is told to stop first; the replica is closed then.
@@ -54,9 +54,10 @@ pub async fn wait(store: &RaftStore, active: &Active, stop: &CancellationToken) 
 }
 
 async fn resolved(store: &RaftStore, active: &Active) {
-    let config = &active.master;
+    let config = &active.config;
     let progress = Progress { name: config.name.clone(), ..Progress::default() };
-    let mut report = Report { progress, digests: active.digests(), ranges: Ranges::of(config), ..Report::default() };
+    let mut report =
+        Report { progress, sections: Some(config.digests()), ranges: Ranges::of(config), ..Report::default() };
     loop {
         let is_current = store.read_barrier(TIMEOUT).await.is_ok();
         let found = conflict(store, config);

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::net::{Ipv6Addr, SocketAddr};
 
 use barque_api::world::World;
-use barque_config::cluster_settings::{ClusterSettings, held_sections, write_files};
-use barque_config::{ConfigError, MasterConfig, ServerConfig};
+use barque_config::cluster_settings::{ClusterSettings, SECTIONS, write_files};
+use barque_config::{ConfigError, ServerConfig};
 use barque_input::Problem;
-use barque_master_core::policy_files;
+use barque_master_core::{options, policy_files};
 use barque_pipeline::auth::remote::kubeconfig_server;
 use barque_pipeline::auth::token::jwt::Algorithm;
 use barque_publish::dns_update::DnsClient;
@@ -22,35 +22,29 @@ pub struct Loaded {
 }
 
 /// Reads this master's file and flags again, over the given settings.
-/// Also returns [`Loaded::overridden`].
-pub type Reload = Box<dyn Fn(&ClusterSettings) -> Result<(MasterConfig, Vec<String>), ConfigError> + Send + Sync>;
+pub type Reload = Box<dyn Fn(&ClusterSettings) -> Result<Loaded, ConfigError> + Send + Sync>;
 
 /// Checks settings by themselves, as a master that joins would get them, and under this
 /// master's file. It leaves their files in the data directory.
-pub fn validate(
-    running: &MasterConfig,
-    loader: &Reload,
-    settings: &ClusterSettings,
-) -> Result<(MasterConfig, Vec<String>), Box<dyn Error>> {
+pub fn validate(running: &ServerConfig, loader: &Reload, settings: &ClusterSettings) -> Result<Loaded, Box<dyn Error>> {
     settings.check()?;
     write_files(&running.data_dir, settings)?;
     let mut alone = running.clone();
     alone.api.listen = SocketAddr::from((Ipv6Addr::UNSPECIFIED, running.api.listen.port()));
     let mut document = serde_json::to_value(alone)?;
     if let Some(sections) = document.as_object_mut() {
-        let held = held_sections();
-        sections.retain(|section, _| !held.contains(&section.as_str()));
+        sections.retain(|section, _| !SECTIONS.contains(&section.as_str()));
     }
     settings.underlay(&mut document, &running.data_dir);
-    let alone = MasterConfig::parse(document)?;
+    let alone = ServerConfig::parse(document)?;
     // First, because the other checks would read the files that a kubeconfig names.
     check_kubeconfigs(&alone)?;
-    alone.check()?;
+    options::check(&alone)?;
     check_files(&alone, true)?;
 
-    let (config, overridden) = loader(settings)?;
-    check_files(&config, false)?;
-    Ok((config, overridden))
+    let loaded = loader(settings)?;
+    check_files(&loaded.config, false)?;
+    Ok(loaded)
 }
 
 fn check_kubeconfigs(config: &ServerConfig) -> Result<(), Problem> {
@@ -79,10 +73,10 @@ fn check_self_contained(kubeconfig: &Value) -> Result<(), String> {
     kubeconfig_server(kubeconfig, refuse).map(drop).map_err(|error| error.to_string())
 }
 
-/// What a start would find beyond [`ServerConfig::check`].
-fn check_files(config: &MasterConfig, strict: bool) -> Result<(), Box<dyn Error>> {
-    policy_files::check_all(config, strict)?;
-    barque_pki::tls::front_proxy(&config.base)?;
+/// What a start would find beyond [`options::check`].
+fn check_files(config: &ServerConfig, strict: bool) -> Result<(), Box<dyn Error>> {
+    policy_files::check(config, strict)?;
+    barque_pki::tls::front_proxy(config)?;
     if let Some(s3) = config.backup.as_ref().and_then(|it| it.s3.as_ref()).filter(|it| it.credentials_file.is_some()) {
         barque_backup::Bucket::open(s3)?;
     }

@@ -3,7 +3,7 @@
 use barque_api::world::{World, format_time};
 use barque_config::cluster_settings::ClusterSettings;
 use barque_store::tables::{DecodeError, Table, registry};
-use barque_store::{Op, Precondition, Record, Snapshot};
+use barque_store::{Op, Precondition, Snapshot};
 
 const TABLE: Table<Version> = Table::new(registry::SETTINGS);
 /// The resource of the versions. Not served by the API.
@@ -31,18 +31,6 @@ pub fn all(snapshot: &Snapshot) -> Result<Vec<Version>, DecodeError> {
 /// `None` if the cluster has no settings.
 pub fn latest(snapshot: &Snapshot) -> Result<Option<Version>, DecodeError> {
     TABLE.records(snapshot).last().map(|record| TABLE.decode(record)).transpose()
-}
-
-/// The settings in a record of [`VERSIONS`].
-#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent")]
-pub fn settings_of(record: &Record) -> Option<ClusterSettings> {
-    TABLE.decode(record).ok().map(|version| version.settings)
-}
-
-/// The cluster's settings, if it has any.
-#[deprecated(since = "0.3.0", note = "takes a record that cannot be decoded for absent; use `read_settings`")]
-pub fn settings_in(snapshot: &Snapshot) -> Option<ClusterSettings> {
-    read_settings(snapshot).ok()?
 }
 
 /// The cluster's settings, if it has any.

@@ -39,17 +39,4 @@ impl AutoscalingConfig {
         let fine = (0.0..1.0).contains(&self.tolerance);
         (!fine).then(|| ("autoscaling.tolerance", format!("{} is not between 0 and 1", self.tolerance)))
     }
-
-    /// As the controller wants it.
-    #[cfg(feature = "machine")]
-    pub fn options(&self) -> barque_controllers::AutoscalerOptions {
-        let seconds = |seconds: u32| std::time::Duration::from_secs(seconds.into());
-        barque_controllers::AutoscalerOptions {
-            period: seconds(self.period_seconds),
-            tolerance: self.tolerance,
-            cpu_initialization: seconds(self.cpu_initialization_seconds),
-            readiness_delay: seconds(self.readiness_delay_seconds),
-            downscale_stabilization: seconds(self.downscale_stabilization_seconds),
-        }
-    }
 }

@@ -30,7 +30,7 @@ impl Default for ConnectionsConfig {
             drain_timeout_ms: 10_000,
             goaway_chance: 0.001,
             max_age_minutes: 30,
-            max_requests_in_flight: barque_pipeline::DEFAULT_MAX_IN_FLIGHT,
+            max_requests_in_flight: 1_024,
         }
     }
 }

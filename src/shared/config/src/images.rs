@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Copies, pins, backups and garbage collection of images (RFD 0027). Shipping needs no setting.
+/// Copies, pins, backups and garbage collection of images (RFD 0027). Each is on unless it is set to false.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ImagesConfig {
@@ -23,21 +23,21 @@ pub struct ImagesConfig {
 impl ImagesConfig {
     /// Whether `images.copyBetweenNodes` is on.
     pub fn copies(self) -> bool {
-        self.copy_between_nodes == Some(true)
+        self.copy_between_nodes.unwrap_or(true)
     }
 
     /// Whether `images.pinComposeProjects` is on.
     pub fn pins(self) -> bool {
-        self.pin_compose_projects == Some(true)
+        self.pin_compose_projects.unwrap_or(true)
     }
 
     /// Whether `images.backUp` is on.
     pub fn backs_up(self) -> bool {
-        self.back_up == Some(true)
+        self.back_up.unwrap_or(true)
     }
 
     /// Whether `images.collectGarbage` is on.
     pub fn collects_garbage(self) -> bool {
-        self.collect_garbage == Some(true)
+        self.collect_garbage.unwrap_or(true)
     }
 }

@@ -1,7 +1,5 @@
 //! A master's section `nodes`.
 
-use barque_settings::Defaults;
-use barque_settings::generations::Feature;
 use serde::{Deserialize, Serialize};
 
 /// What nodes write into their configuration when they join. It changes no existing node.
@@ -14,24 +12,8 @@ pub struct NodesConfig {
 }
 
 impl NodesConfig {
-    /// The generation of defaults that a joining node is told. A generation includes all earlier ones.
-    pub fn generation(self, cluster: Defaults) -> u8 {
-        if self.mount_namespaces == Some(true) && cluster == Defaults::V4 {
-            Feature::MountNamespaces.generation()
-        } else {
-            cluster.into()
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_gets_no_default_that_its_cluster_lacks() {
-        let on = NodesConfig { mount_namespaces: Some(true) };
-        assert_eq!([Defaults::V3, Defaults::V4].map(|cluster| on.generation(cluster)), [3, 5]);
-        assert_eq!(NodesConfig::default().generation(Defaults::V4), 4);
+    /// Whether `nodes.mountNamespaces` is on.
+    pub fn mounts_namespaces(self) -> bool {
+        self.mount_namespaces.unwrap_or(true)
     }
 }

@@ -1,98 +1,35 @@
 //! Settings that `barque dev --config` applies to every master.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use barque_settings::{
-    AcmeConfig, AddressHookConfig, AuditConfig, AuthConfig, BackupConfig, ConfigError, Defaults, FenceCommandConfig,
-    IngressConfig, LoadBalancersConfig, LogConfig, PodNetworksConfig, PublishConfig, ServicesConfig, Source,
-    StorageConfig, TimingsConfig, TracingConfig, WireGuardConfig,
-};
-use serde::Deserialize;
+use barque_input::Problem;
+use barque_settings::{ConfigError, Source};
+use serde_json::Value;
 
-use crate::admission::AdmissionConfig;
-use crate::autoscaling::AutoscalingConfig;
-use crate::connections::ConnectionsConfig;
-use crate::file::{self, Failover, Volumes};
-use crate::identities::IdentitiesConfig;
-use crate::images::ImagesConfig;
-use crate::leadership::LeadershipConfig;
-use crate::master::MasterConfig;
-use crate::nodes::NodesConfig;
-use crate::notifications::NotificationsConfig;
-use crate::ports::PortsConfig;
-use crate::releases::ReleasesConfig;
-use crate::scheduler::SchedulerConfig;
-#[cfg(doc)]
+use crate::cluster_settings::tree::{self, Tree};
+use crate::cluster_settings::{OWN_FILES, file_options};
 use crate::server::ServerConfig;
-use crate::teams::TeamsConfig;
-use crate::traefik::TraefikConfig;
 
-/// Settings that `barque dev --config FILE` lays over each master's own.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+/// What `barque dev` decides for each master.
+const RESERVED: [&str; 12] =
+    ["id", "name", "dataDir", "zone", "role", "api", "cluster", "members", "tls", "frontProxy", "vip", "upgrades"];
+
+/// Sections that `barque dev --config FILE` puts in place of each master's own.
+#[derive(Debug, Clone, PartialEq)]
 pub struct MasterOverlay {
-    /// See [`ServerConfig::connections`].
-    pub connections: Option<ConnectionsConfig>,
-    /// See [`ServerConfig::auth`].
-    pub auth: Option<AuthConfig>,
-    /// See [`ServerConfig::admission`].
-    pub admission: Option<AdmissionConfig>,
-    /// See [`ServerConfig::duties`].
-    #[serde(alias = "controllers")]
-    pub duties: Option<Vec<String>>,
-    /// See [`ServerConfig::scheduler`].
-    pub scheduler: Option<SchedulerConfig>,
-    /// See [`ServerConfig::log`].
-    pub log: Option<LogConfig>,
-    /// See [`ServerConfig::tracing`].
-    pub tracing: Option<TracingConfig>,
-    /// See [`ServerConfig::timings`].
-    pub timings: Option<TimingsConfig>,
-    /// See [`ServerConfig::defaults`].
-    pub defaults: Option<Defaults>,
-    /// See [`ServerConfig::failover`].
-    pub(crate) failover: Option<Failover>,
-    /// See [`ServerConfig::fencing`].
-    pub fencing: Option<FenceCommandConfig>,
-    /// See [`ServerConfig::leadership`].
-    pub leadership: Option<LeadershipConfig>,
-    /// See [`ServerConfig::services`].
-    pub services: Option<ServicesConfig>,
-    /// See [`ServerConfig::pod_networks`].
-    pub pod_networks: Option<PodNetworksConfig>,
-    /// See [`ServerConfig::wireguard`].
-    pub wireguard: Option<WireGuardConfig>,
-    /// See [`ServerConfig::ingress`].
-    pub ingress: Option<IngressConfig>,
-    /// See [`ServerConfig::acme`].
-    pub acme: Option<AcmeConfig>,
-    /// See [`ServerConfig::publish`].
-    pub publish: Option<PublishConfig>,
-    /// See [`ServerConfig::address_hook`].
-    pub address_hook: Option<AddressHookConfig>,
-    /// See [`ServerConfig::load_balancers`].
-    pub load_balancers: Option<LoadBalancersConfig>,
-    /// See [`ServerConfig::autoscaling`].
-    pub autoscaling: Option<AutoscalingConfig>,
-    /// See [`ServerConfig::storage`].
-    pub storage: Option<StorageConfig>,
-    /// See [`ServerConfig::volumes`].
-    pub(crate) volumes: Option<Volumes>,
-    /// See [`ServerConfig::audit`]; each master logs into its own directory
-    /// when the path is relative.
-    pub audit: Option<AuditConfig>,
-    /// See [`ServerConfig::backup`]; a relative directory lies in each
-    /// master's own.
-    pub backup: Option<BackupConfig>,
-    pub(crate) identities: IdentitiesConfig,
-    pub(crate) images: ImagesConfig,
-    /// See [`MasterConfig::nodes`].
-    pub nodes: NodesConfig,
-    pub(crate) notifications: NotificationsConfig,
-    pub(crate) ports: PortsConfig,
-    pub(crate) releases: ReleasesConfig,
-    pub(crate) teams: TeamsConfig,
-    pub(crate) traefik: TraefikConfig,
+    /// The file's sections over the defaults. A section that is changed here is applied too.
+    pub config: ServerConfig,
+    named: Vec<String>,
+}
+
+impl Default for MasterOverlay {
+    fn default() -> Self {
+        Self { config: ServerConfig::blank(), named: Vec::new() }
+    }
+}
+
+fn sections(config: &ServerConfig) -> Tree {
+    if let Value::Object(sections) = config.document() { sections } else { Tree::new() }
 }
 
 impl MasterOverlay {
@@ -101,94 +38,94 @@ impl MasterOverlay {
     /// # Errors
     /// When it cannot be read or has another shape.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let mut overlay: Self = Source::read(path, &[])?.parse_with(file::parse)?;
-        let mut named: Vec<&mut PathBuf> = Vec::new();
-        if let Some(auth) = overlay.auth.as_mut() {
-            let accounts = &mut auth.service_accounts;
-            named.extend(
-                auth.token_file
-                    .iter_mut()
-                    .chain(&mut accounts.signing_key)
-                    .chain(&mut accounts.verification_keys)
-                    .chain(auth.oidc.iter_mut().flat_map(|oidc| &mut oidc.ca_file))
-                    .chain(&mut auth.authentication_config)
-                    .chain(&mut auth.authorization.config_file)
-                    .chain(auth.request_header.iter_mut().map(|headers| &mut headers.ca))
-                    .chain(auth.token_webhook.iter_mut().map(|webhook| &mut webhook.kubeconfig))
-                    .chain(auth.authorization.webhook.iter_mut().map(|webhook| &mut webhook.kubeconfig)),
-            );
-        }
-        let policy = overlay.admission.as_mut().and_then(|admission| admission.image_policy.as_mut());
-        named.extend(policy.map(|policy| &mut policy.kubeconfig));
-        named.extend(overlay.storage.as_mut().and_then(|storage| storage.encryption_keys.as_mut()));
-        named.extend(overlay.scheduler.as_mut().and_then(|scheduler| scheduler.config_file.as_mut()));
-        named.extend(overlay.audit.as_mut().map(|audit| &mut audit.policy_file));
-        if let Some(s3) = overlay.backup.as_mut().and_then(|backup| backup.s3.as_mut()) {
-            named.extend(s3.credentials_file.iter_mut().chain(&mut s3.ca_file));
-        }
-        named.extend(overlay.acme.as_mut().and_then(|acme| acme.ca_file.as_mut()));
-        named.extend(overlay.publish.as_mut().and_then(|publish| publish.dns.as_mut()).map(|dns| &mut dns.key_file));
-        let notifications = &mut overlay.notifications;
-        named.extend(notifications.receivers_file.iter_mut().chain(&mut notifications.ca_file));
-        named.extend(overlay.volumes.as_mut().and_then(|volumes| volumes.ceph.as_mut()).map(|ceph| &mut ceph.key_file));
-        for file in named {
-            let base = path.parent().unwrap_or(Path::new(".")).join(&*file);
-            *file = std::path::absolute(&base).unwrap_or(base);
-        }
-        Ok(overlay)
+        let directory = path.parent().unwrap_or(Path::new("."));
+        Source::read(path, &[])?.parse_with(|document| Self::parse(document, directory))
     }
 
-    /// Lays the settings over a configuration.
-    pub fn apply(&self, config: &mut MasterConfig) {
-        fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
-            if let Some(value) = value {
-                slot.clone_from(value);
+    fn parse(document: Value, directory: &Path) -> Result<Self, Problem> {
+        let mut own: Tree = barque_input::from_value(document)?;
+        // What `defaults` implies is in the settings of every new cluster.
+        own.retain(|section, value| !value.is_null() && section != "defaults");
+        if let Some(section) = RESERVED.into_iter().find(|section| own.contains_key(*section)) {
+            return Err(Problem::new(section, "is chosen by `barque dev`"));
+        }
+        let named = own.keys().cloned().collect();
+        own.extend(sections(&ServerConfig::blank()).into_iter().filter(|(name, _)| RESERVED.contains(&name.as_str())));
+        let resolve = |file: &mut Value| {
+            if let Some(path) = file.as_str().map(|name| directory.join(name)) {
+                *file = std::path::absolute(&path).unwrap_or(path).to_string_lossy().into();
             }
+        };
+        for option in file_options().chain(OWN_FILES) {
+            let Some(mut value) = tree::get(&own, option).cloned() else { continue };
+            match &mut value {
+                Value::Array(files) => files.iter_mut().for_each(resolve),
+                file => resolve(file),
+            }
+            tree::set(&mut own, option, value);
         }
-        set(&mut config.connections, self.connections.as_ref());
-        set(&mut config.auth, self.auth.as_ref());
-        set(&mut config.admission, self.admission.as_ref());
-        set(&mut config.duties, self.duties.as_ref());
-        set(&mut config.scheduler, self.scheduler.as_ref());
-        set(&mut config.log, self.log.as_ref());
-        set(&mut config.tracing, self.tracing.as_ref());
-        set(&mut config.timings, self.timings.as_ref());
-        set(&mut config.defaults, self.defaults.as_ref());
-        set(&mut config.fencing, self.fencing.as_ref());
-        set(&mut config.leadership, self.leadership.as_ref());
-        set(&mut config.services, self.services.as_ref());
-        set(&mut config.pod_networks, self.pod_networks.as_ref());
-        set(&mut config.wireguard, self.wireguard.as_ref());
-        set(&mut config.ingress, self.ingress.as_ref());
-        set(&mut config.acme, self.acme.as_ref());
-        set(&mut config.publish, self.publish.as_ref());
-        set(&mut config.address_hook, self.address_hook.as_ref());
-        set(&mut config.load_balancers, self.load_balancers.as_ref());
-        set(&mut config.autoscaling, self.autoscaling.as_ref());
-        set(&mut config.storage, self.storage.as_ref());
-        (config.images, config.nodes, config.releases) = (self.images, self.nodes, self.releases);
-        config.teams = self.teams;
-        config.traefik = self.traefik;
-        config.ports = self.ports;
-        config.identities = self.identities;
-        config.notifications.clone_from(&self.notifications);
-        if let Some(failover) = &self.failover {
-            config.failover = failover.base();
-            config.drain_unfit_masters = failover.drain_unfit_masters;
-            config.rebalance = failover.rebalance;
-            config.replace_stuck_pods = failover.replace_stuck_pods;
+        Ok(Self { config: ServerConfig::parse(Value::Object(own))?, named })
+    }
+
+    /// Whether the file has a section, such as `podNetworks`.
+    pub fn has(&self, section: &str) -> bool {
+        self.named.iter().any(|name| name == section)
+    }
+
+    /// Replaces the sections of a configuration. A relative `audit.logFile` or `backup.directory`
+    /// lies in the master's data directory.
+    ///
+    /// # Errors
+    /// When the configuration has a path that is not text.
+    pub fn apply(&self, config: &mut ServerConfig) -> Result<(), ConfigError> {
+        let mut own = self.config.clone();
+        if let Some(audit) = &mut own.audit {
+            audit.log_file = config.data_dir.join(&audit.log_file);
         }
-        if let Some(volumes) = &self.volumes {
-            config.volumes.nfs.clone_from(&volumes.nfs);
-            config.ceph.clone_from(&volumes.ceph);
+        if let Some(backup) = &mut own.backup {
+            backup.directory = backup.chosen_directory().map(|path| config.data_dir.join(path)).unwrap_or_default();
         }
-        if let Some(audit) = &self.audit {
-            let log_file = config.data_dir.join(&audit.log_file);
-            config.audit = Some(AuditConfig { log_file, ..audit.clone() });
-        }
-        if let Some(backup) = &self.backup {
-            let directory = backup.chosen_directory().map(|path| config.data_dir.join(path)).unwrap_or_default();
-            config.backup = Some(BackupConfig { directory, ..backup.clone() });
+        let (mut merged, blank) = (sections(config), sections(&ServerConfig::blank()));
+        merged.retain(|name, _| !self.has(name));
+        merged.extend(sections(&own).into_iter().filter(|(name, value)| blank.get(name) != Some(value)));
+        *config = ServerConfig::parse(Value::Object(merged))
+            .map_err(|problem| ConfigError::Option { option: "--config", problem: problem.to_string() })?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn overlay(yaml: &str) -> Result<MasterOverlay, Problem> {
+        MasterOverlay::parse(serde_yaml::from_str(yaml).unwrap(), Path::new("/overlay"))
+    }
+
+    #[test]
+    fn sections_are_replaced_and_paths_resolved() {
+        let mut overlay = overlay(
+            "{controllers: [job], fencing: {command: [/bin/fence]}, connections: {}, log: null, defaults: 4, \
+             audit: {policyFile: p, logFile: l}, auth: {serviceAccounts: {verificationKeys: [k]}}}",
+        )
+        .unwrap();
+        overlay.config.ingress.gateway_api = true;
+        let mut config = ServerConfig { id: 2, data_dir: "/data".into(), ..ServerConfig::blank() };
+        (config.connections.drain_delay_ms, config.log.json) = (1, true);
+        overlay.apply(&mut config).unwrap();
+        assert_eq!((config.id, config.log.json, config.connections.drain_delay_ms), (2, true, 3_000));
+        assert_eq!((config.ingress.gateway_api, config.ingress.enabled), (true, None));
+        assert_eq!(config.duties, ["job"]);
+        assert_eq!(config.fencing.command, ["/bin/fence"]);
+        assert_eq!(config.auth.service_accounts.verification_keys, [Path::new("/overlay/k")]);
+        let audit = config.audit.unwrap();
+        assert_eq!([audit.policy_file, audit.log_file], [Path::new("/overlay/p"), Path::new("/data/l")]);
+    }
+
+    #[test]
+    fn a_machines_identity_and_unknown_options_are_refused() {
+        for (yaml, option) in [("name: m", "name"), ("log: {colour: a}", "log.colour")] {
+            assert_eq!(overlay(yaml).unwrap_err().option, option);
         }
     }
 }

@@ -6,13 +6,13 @@ use std::path::Path;
 use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
-pub use crate::compat::{in_force, in_force_extended};
-use crate::master::MasterConfig;
+use crate::migrate;
+use crate::server::ServerConfig;
 
 /// What a master runs with, by the names that `--set` takes. Secrets are not
 /// among it: a configuration only names their files.
 #[must_use]
-pub fn flags(config: &MasterConfig) -> BTreeMap<String, String> {
+pub fn flags(config: &ServerConfig) -> BTreeMap<String, String> {
     fn add(path: &str, value: &Value, into: &mut BTreeMap<String, String>) {
         match value {
             Value::Null => {}
@@ -31,13 +31,11 @@ pub fn flags(config: &MasterConfig) -> BTreeMap<String, String> {
         }
     }
     let mut all = BTreeMap::new();
-    add("", &config.document(), &mut all);
+    let mut effective = config.with_effective_values();
+    effective.ingress.enabled = Some(config.ingress.is_enabled());
+    add("", &effective.document(), &mut all);
+    migrate::add_flags(&mut all);
     all
-}
-
-/// The error for a file with unknown options or values of the wrong type.
-pub fn shape(path: &Path, source: serde_json::Error) -> ConfigError {
-    ConfigError::Shape { path: path.into(), source }
 }
 
 /// Reads a file and applies `OPTION=VALUE` overrides to it.
@@ -57,9 +55,9 @@ mod tests {
 
     #[test]
     fn the_sample_overlay_leaves_a_master_valid() {
-        let mut master = MasterConfig::parse(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
+        let mut master = ServerConfig::parse(crate::document(&sample("single-node.yaml")).unwrap()).unwrap();
         master.settle();
-        crate::MasterOverlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master);
+        crate::MasterOverlay::read(&sample("dev-overlay.yaml")).unwrap().apply(&mut master).unwrap();
         master.check().unwrap();
         assert_eq!(master.log.level, "info,openraft=error,h2=warn");
     }
@@ -68,8 +66,18 @@ mod tests {
     fn what_is_in_force_has_the_names_of_options() {
         let yaml = "{id: 2, name: m2, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
                     tls: {ca: a, certificate: b, key: c}}";
-        let all = in_force(&serde_yaml::from_str(yaml).unwrap());
-        for (option, value) in [("id", "2"), ("api.listen", "0.0.0.0:1"), ("auth.anonymous", "false")] {
+        let all = flags(&serde_yaml::from_str(yaml).unwrap());
+        for (option, value) in [
+            ("id", "2"),
+            ("api.listen", "0.0.0.0:1"),
+            ("auth.anonymous", "false"),
+            ("failover.rebalance", "true"),
+            ("backup.volumes.verifyEveryMinutes", "1440"),
+            ("ingress.enabled", "false"),
+            ("ports.allAddresses", "false"),
+            ("defaults", "4"),
+            ("traefik.strict", "true"),
+        ] {
             assert_eq!(all.get(option).map(String::as_str), Some(value), "{option}");
         }
         assert!(!all.contains_key("audit"), "nothing is said of what is not set");

@@ -1,14 +1,8 @@
-//! The scheduler's own configuration file, as a master and the command line
-//! read it.
+//! A master's section `scheduler`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use barque_input::Problem;
-use barque_scheduler::SchedulerOptions;
-use barque_scheduler::config::Configuration;
-use barque_settings::{ConfigError, Source};
 use serde::{Deserialize, Serialize};
-use tracing::warn;
 
 /// `scheduler` in a master's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -17,39 +11,4 @@ pub struct SchedulerConfig {
     /// A file with a `KubeSchedulerConfiguration`: profiles, plugins, weights.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_file: Option<PathBuf>,
-}
-
-impl SchedulerConfig {
-    /// What follows for the scheduler.
-    ///
-    /// # Errors
-    /// When the file cannot be read or makes no sense.
-    pub fn options(&self) -> Result<SchedulerOptions, ConfigError> {
-        let Some(path) = &self.config_file else { return Ok(SchedulerOptions::default()) };
-        let read = read(path).map_err(|error| ConfigError::Option {
-            option: "scheduler.configFile",
-            problem: barque_process::errors::chain(&error),
-        })?;
-        for field in &read.without_effect {
-            warn!(file = %path.display(), %field, "this option is ignored");
-        }
-        let (profiles, backoff) = (read.profiles.into(), read.backoff);
-        Ok(SchedulerOptions { profiles, backoff, ..SchedulerOptions::default() })
-    }
-}
-
-/// Reads a `KubeSchedulerConfiguration`.
-///
-/// # Errors
-/// When the file cannot be read or makes no sense.
-pub fn read(path: &Path) -> Result<Configuration, ConfigError> {
-    parse(&Source::read(path, &[])?)
-}
-
-/// As [`read`], from a file that is already loaded.
-pub fn parse(source: &Source) -> Result<Configuration, ConfigError> {
-    source.parse_with(|document| {
-        Configuration::parse(document)
-            .map_err(|error| Problem::new(if error.path == "file" { "" } else { error.path.as_str() }, &error.problem))
-    })
 }

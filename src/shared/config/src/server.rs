@@ -1,26 +1,32 @@
-//! The options that a master had in 0.3.0, and the checks across their sections.
+//! A master's whole configuration, and the checks across its sections.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use barque_input::{Problem, from_value};
 use barque_model::member::MemberRole;
 use barque_raft_model::FEATURE_LEVEL;
 use barque_settings::duties::{all_duties, switched_off};
-use barque_settings::generations::Feature;
 use barque_settings::{
     AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig,
-    BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, Defaults, FailoverConfig, FenceCommandConfig,
+    BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, FailoverConfig, FenceCommandConfig,
     FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, PublishConfig,
     RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig,
     VolumesConfig, WireGuardConfig,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::connections::ConnectionsConfig;
+use crate::images::ImagesConfig;
 use crate::leadership::LeadershipConfig;
+use crate::migrate;
+use crate::nodes::NodesConfig;
+use crate::notifications::NotificationsConfig;
+use crate::ports::PortsConfig;
 use crate::scheduler::SchedulerConfig;
 
 /// More often than this connections cost more than they are worth; upstream's
@@ -28,8 +34,10 @@ use crate::scheduler::SchedulerConfig;
 const MAX_GOAWAY_CHANCE: f64 = 0.02;
 /// Longest time that a client's connection may be given: a week.
 const MAX_CONNECTION_MINUTES: u64 = 7 * 24 * 60;
+/// The admission plugin that keeps namespaces apart.
+const ISOLATION_PLUGIN: &str = "NamespaceIsolation";
 
-/// The part of a [`MasterConfig`](crate::MasterConfig) that components take. It can gain no field.
+/// A master's configuration (`barque server --config FILE`). Read a document with [`ServerConfig::parse`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServerConfig {
@@ -88,9 +96,6 @@ pub struct ServerConfig {
     /// Time limits of Raft and of failure detection.
     #[serde(default)]
     pub timings: TimingsConfig,
-    /// The generation of default settings.
-    #[serde(default, skip_serializing_if = "Defaults::is_implied")]
-    pub defaults: Defaults,
     /// How traffic and Pods leave a dead node.
     #[serde(default, skip_serializing_if = "FailoverConfig::is_unset")]
     pub failover: FailoverConfig,
@@ -124,7 +129,7 @@ pub struct ServerConfig {
     /// The program that moves an address to a live machine.
     #[serde(default, skip_serializing_if = "AddressHookConfig::is_unset")]
     pub address_hook: AddressHookConfig,
-    /// The StorageClass `nfs`.
+    /// The StorageClasses `nfs` and `ceph`.
     #[serde(default, skip_serializing_if = "VolumesConfig::is_default")]
     pub volumes: VolumesConfig,
     /// How horizontal autoscalers judge.
@@ -142,9 +147,46 @@ pub struct ServerConfig {
     /// Scheduled backups; see [`ServerConfig::backups`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupConfig>,
+    /// Copies and pins of images.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub images: ImagesConfig,
+    /// What joining nodes get.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub nodes: NodesConfig,
+    /// Where findings are sent.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub notifications: NotificationsConfig,
+    /// Where nodes serve published ports.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ports: PortsConfig,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl ServerConfig {
+    /// Reads the document of a file of any release, without checking the result.
+    /// The cluster's settings must be merged into it first; see [`migrate::master`].
+    pub fn parse(mut document: Value) -> Result<Self, Problem> {
+        migrate::master(&mut document);
+        from_value(document)
+    }
+
+    /// The document of a file with this configuration.
+    pub fn document(&self) -> Value {
+        // Only a path that is not text cannot be encoded, and a configuration file is text.
+        serde_json::to_value(self).unwrap_or_default()
+    }
+
+    /// The defaults, with placeholders for the options that have none.
+    pub(crate) fn blank() -> Self {
+        let listen = SocketAddr::from(([0, 0, 0, 0], 0));
+        let tls = TlsConfig { ca: PathBuf::new(), ca_key: None, certificate: PathBuf::new(), key: PathBuf::new() };
+        let (api, cluster) = (ApiConfig { listen, advertise: None }, ClusterConfig { listen, advertise: None });
+        Self::minimal(0, "", PathBuf::new(), api, cluster, tls)
+    }
+
     /// A configuration with defaults for everything that has one.
     #[must_use]
     pub fn minimal(
@@ -175,7 +217,6 @@ impl ServerConfig {
             log: LogConfig::default(),
             tracing: TracingConfig::default(),
             timings: TimingsConfig::default(),
-            defaults: Defaults::default(),
             failover: FailoverConfig::default(),
             fencing: FenceCommandConfig::default(),
             services: ServicesConfig::default(),
@@ -193,6 +234,10 @@ impl ServerConfig {
             upgrades: UpgradesConfig::default(),
             audit: None,
             backup: None,
+            images: ImagesConfig::default(),
+            nodes: NodesConfig::default(),
+            notifications: NotificationsConfig::default(),
+            ports: PortsConfig::default(),
         }
     }
 
@@ -205,23 +250,74 @@ impl ServerConfig {
     /// Whether LoadBalancer Services get addresses from Barque.
     #[must_use]
     pub fn serves_load_balancers(&self) -> bool {
-        self.load_balancers.is_enabled(self.defaults)
+        self.load_balancers.is_enabled()
     }
 
-    /// Whether the admission plugin that keeps namespaces apart is on. It is by default from `defaults: 4` on.
+    /// Whether the admission plugin that keeps namespaces apart is on.
     #[must_use]
     pub fn isolates_namespaces(&self) -> bool {
-        let lists = |plugins: &[String]| plugins.iter().any(|plugin| plugin == barque_teams::PLUGIN);
-        lists(&self.admission.enable)
-            || (Feature::NamespaceIsolation.is_default_in(self.defaults) && !lists(&self.admission.disable))
+        let lists = |plugins: &[String]| plugins.iter().any(|plugin| plugin == ISOLATION_PLUGIN);
+        lists(&self.admission.enable) || !lists(&self.admission.disable)
     }
 
-    /// The `backup` section in effect. Without one, backups are scheduled from `defaults: 3` on.
+    /// The `backup` section in effect.
     #[must_use]
     pub fn backups(&self) -> BackupConfig {
-        let implied =
-            || BackupConfig { enabled: Feature::Backups.is_default_in(self.defaults), ..BackupConfig::default() };
-        self.backup.clone().unwrap_or_else(implied)
+        self.backup.clone().unwrap_or_default()
+    }
+
+    /// Whether `failover.rebalance` is on.
+    pub fn rebalances(&self) -> bool {
+        self.failover.rebalance.unwrap_or(true)
+    }
+
+    /// Whether `failover.replaceStuckPods` is on.
+    pub fn replaces_stuck_pods(&self) -> bool {
+        self.failover.replace_stuck_pods.unwrap_or(true)
+    }
+
+    /// Whether `failover.drainUnfitMasters` is on.
+    pub fn drains_unfit_masters(&self) -> bool {
+        self.failover.drain_unfit_masters.unwrap_or(true)
+    }
+
+    /// A copy in which the options that may be unset have the value that is in effect. An unset
+    /// `ingress.enabled` stays so, because it means neither true nor false.
+    pub(crate) fn with_effective_values(&self) -> Self {
+        let (for_nodes, replace_after) = (self.failover.for_nodes(), self.failover.replace_after());
+        let mut config = self.clone();
+        config.failover = FailoverConfig {
+            avoid_dead_nodes: Some(for_nodes.avoid_dead_nodes),
+            reset_connections: Some(for_nodes.reset_connections),
+            termination_delay_ms: Some(for_nodes.termination_delay_ms),
+            replace_pods: Some(replace_after.is_some()),
+            replace_after_seconds: replace_after.map(|after| after.as_secs()),
+            enforce_read_write_once: Some(self.failover.enforces_read_write_once()),
+            drain_unfit_masters: Some(self.drains_unfit_masters()),
+            rebalance: Some(self.rebalances()),
+            replace_stuck_pods: Some(self.replaces_stuck_pods()),
+        };
+        config.images = ImagesConfig {
+            copy_between_nodes: Some(self.images.copies()),
+            pin_compose_projects: Some(self.images.pins()),
+            back_up: Some(self.images.backs_up()),
+            collect_garbage: Some(self.images.collects_garbage()),
+        };
+        config.nodes.mount_namespaces = Some(self.nodes.mounts_namespaces());
+        config.ports.all_addresses = Some(self.ports.serves_all_addresses());
+        config.load_balancers.enabled = Some(self.serves_load_balancers());
+        let volumes = &mut config.backup.get_or_insert_default().volumes;
+        volumes.verify_every_minutes = Some(volumes.verify_minutes());
+        config
+    }
+
+    /// Removes the mentions of the plugin that keeps namespaces apart if it is on, as it is without them.
+    pub(crate) fn omit_default_plugin(&mut self) {
+        if self.isolates_namespaces() {
+            for plugins in [&mut self.admission.enable, &mut self.admission.disable] {
+                plugins.retain(|plugin| plugin != ISOLATION_PLUGIN);
+            }
+        }
     }
 
     /// The file with the authority's key, if this master has it.
@@ -241,7 +337,8 @@ impl ServerConfig {
         self.cluster.advertise.get_or_insert_with(|| own.address.clone());
     }
 
-    /// Checks what the types do not.
+    /// Checks what the types do not. `barque_master_core::options::check` adds `admission` and `scheduler`,
+    /// which only those components can judge.
     ///
     /// # Errors
     /// Names the first option that makes no sense.
@@ -358,7 +455,6 @@ impl ServerConfig {
             backup.check()?;
         }
         switched_off(&self.duties)?;
-        self.scheduler.options()?;
         self.failover.check()?;
         self.fencing.check()?;
         self.ingress.check()?;
@@ -373,7 +469,6 @@ impl ServerConfig {
         for (name, address) in self.members.iter().map(|member| (&member.name, &member.address)).chain(own) {
             self.pod_networks.check_host(name, address)?;
         }
-        self.admission.options(false)?;
         Ok(())
     }
 }

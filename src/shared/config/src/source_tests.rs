@@ -1,85 +1,39 @@
-//! Tests of the file reader on whole configurations.
+//! Tests of the file reader on a master's configuration.
 
 use barque_process::errors::chain;
-use serde_json::{Value, json};
 
-use crate::{AgentConfig, ConfigError, Overlay, Source};
+use crate::{ServerConfig, Source};
 
-fn source(text: &str, sets: &str) -> Result<Source, ConfigError> {
+const MACHINE: &str = "id: 1\nname: m\ndataDir: /d\napi: {listen: '0.0.0.0:1'}\ncluster: {listen: '0.0.0.0:2'}\n\
+                       tls: {ca: a, certificate: b, key: c}\n";
+
+fn read(text: &str, sets: &str, strict: bool) -> Result<ServerConfig, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), text).unwrap();
-    Source::read(file.path(), &sets.split_terminator(',').map(str::to_owned).collect::<Vec<_>>())
-}
-
-fn agent(text: &str, sets: &str) -> Result<Value, String> {
-    let parsed = source(text, sets).and_then(|source| AgentConfig::parse_with(source, |_| Ok(())));
-    parsed.map(|config| config.to_document()).map_err(|error| chain(&error))
+    std::fs::write(file.path(), format!("{text}\n{MACHINE}")).unwrap();
+    let sets: Vec<String> = sets.split_terminator(',').map(str::to_owned).collect();
+    let source = Source::read(file.path(), &sets).unwrap();
+    source.strict(strict).parse_with(ServerConfig::parse).map_err(|error| chain(&error))
 }
 
 #[test]
-fn other_spellings_give_the_clean_result() {
-    for (text, sets, clean) in [
-        ("\u{feff}---\r\nmaxPods:\t5\r\n---\r\n# end\r\n", "", "maxPods: 5"),
-        ("labels:\nzones:\ntls:\nlog:\nruntime:\n  docker:\n", "", "{}"),
-        ("# nothing\n", "", "{}"),
-        ("reservedCpu: 0.5\nreservedMemory: 1", "", "{reservedCpu: '0.5', reservedMemory: '1'}"),
-        ("labels: {a: true, a.b/c: 1.10, d: , e: no}", "", "labels: {a: 'true', a.b/c: '1.10', d: '', e: 'no'}"),
-        (
-            "maxPods: '5'\nreservedPids: 1_000\nlog: {json: yes}",
-            "",
-            "{maxPods: 5, reservedPids: 1000, log: {json: true}}",
-        ),
-        ("maxPods: 5.0\nzones: [1, 2]", "", "{maxPods: 5, zones: ['1', '2']}"),
-        ("runtime: simulated", "", "runtime: {simulated: {}}"),
-        ("labels: {<<: {a: b, c: d}, c: &x e, f: *x}", "", "labels: {a: b, c: e, f: e}"),
-        ("labels: {a: b}\nlabels: {c: d}\nlabels:\n", "", "labels: {a: b, c: d}"),
-        ("masters: ['https://a:1/']", "", "masters: ['a:1']"),
-        ("", "docker.seccompDefault=true", "runtime: {docker: {seccompDefault: true}}"),
-        ("", "simulated.cpu=4", "runtime: {simulated: {cpu: '4'}}"),
-        ("", "masters=[a:1,b:2],labels.a.io/b=1", "{masters: ['a:1', 'b:2'], labels: {a.io/b: '1'}}"),
-        ("", "logsListen=[::]:1,log.level='a,b=c'", "{logsListen: '[::]:1', log: {level: 'a,b=c'}}"),
-    ] {
-        let clean = AgentConfig::from_document(serde_yaml::from_str(clean).unwrap()).unwrap();
-        assert_eq!(agent(text, sets), Ok(clean.to_document()), "{text} {sets}");
-    }
+fn of_conflicting_values_the_later_counts_and_a_check_fails() {
+    let text = "log:\n  level: a\nlog:\n  level: b";
+    assert_eq!(read(text, "", false).unwrap().log.level, "b");
+    let error = read(text, "", true).unwrap_err();
+    assert!(error.contains("option log.level has different values on line 2 and line 4"), "{error}");
 }
 
 #[test]
-fn errors_name_line_option_and_form() {
-    for (text, sets, expected) in [
-        ("\nmaxPods: 5.000", "", "line 2: option maxPods: expected a whole number"),
-        ("maxPods:", "", "line 1: option maxPods: has no value"),
-        ("log:\n  json: maybe", "", "line 2: option log.json: expected true or false"),
-        ("zones:\n- a\n- [b]", "", "line 3: option zones[1]: expected text"),
-        ("\nmax_pods: 1", "", "line 2: option max_pods: unknown field `max_pods`; did you mean `maxPods`?"),
-        ("maxPods: 1\n---\nzones: []", "", "line 3: a second document"),
-        ("\na: b: c", "", "line 2: "),
-        ("", "fenceAfterSeconds=5s", "--set: fenceAfterSeconds=5s: expected a whole number of seconds"),
-    ] {
-        let error = agent(text, sets).unwrap_err();
-        assert!(error.contains(expected), "{error}");
-    }
-}
-
-#[test]
-fn conflicts_start_as_before_and_fail_a_check() {
-    for (text, message) in [
-        ("log:\n  level: a\nlog:\n  level: b", "option log.level has different values on line 2 and line 4"),
-        ("log:\n  colour: a\nlog:\n  level: b", "option log is repeated on line 1 and line 3; merging fails (line 2"),
-    ] {
-        let source = source(text, "").unwrap();
-        assert_eq!(json!(source.parse::<Overlay>().unwrap())["log"]["level"], "b");
-        let error = chain(&source.strict(true).parse::<Overlay>().unwrap_err());
-        assert!(error.contains(message), "{error}");
-    }
+fn a_mistake_in_a_repeated_block_is_refused_with_its_line() {
+    let error = read("log:\n  colour: a\nlog:\n  level: b", "", false).unwrap_err();
+    assert!(error.contains("line 2: option log.colour: unknown field"), "{error}");
 }
 
 #[test]
 fn an_override_replaces_an_option_under_either_name() {
     for text in ["", "duties: ['*']", "controllers: ['*']"] {
         for sets in ["duties=[job]", "controllers=[job]", "duties=[scheduler],controllers=[job]"] {
-            let overlay: Overlay = source(text, sets).unwrap().parse().unwrap();
-            assert_eq!(overlay.duties.unwrap(), ["job"], "{text} {sets}");
+            assert_eq!(read(text, sets, false).unwrap().duties, ["job"], "{text} {sets}");
         }
     }
 }

@@ -35,7 +35,6 @@ fn controllers_is_another_name_of_duties() {
     let parse = |rest: &str| serde_yaml::from_str::<ServerConfig>(&format!("{base}{rest}"));
     for text in ["controllers: [job]", "duties: [job]"] {
         assert_eq!(parse(text).unwrap().duties, ["job"]);
-        assert_eq!(serde_yaml::from_str::<Overlay>(text).unwrap().duties.unwrap(), ["job"]);
     }
     assert!(parse("controllers: [job]\nduties: ['*']").is_err());
 }
@@ -131,13 +130,4 @@ fn networks_for_pods_are_checked() {
         let error = options(wrong).unwrap_err().to_string();
         assert!(error.starts_with("option podNetworks.clusterCidrs") && error.contains(told), "{error}");
     }
-}
-
-#[test]
-fn an_overlay_sets_the_fence_command() {
-    let base = "{id: 1, name: m, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
-                tls: {ca: a, certificate: b, key: c}}";
-    let mut config: ServerConfig = serde_yaml::from_str(base).unwrap();
-    serde_yaml::from_str::<Overlay>("fencing: {command: [/bin/fence]}").unwrap().apply(&mut config);
-    assert_eq!(config.fencing.command, ["/bin/fence"]);
 }

@@ -105,8 +105,7 @@ pub struct VolumeBackupsConfig {
     /// The credentials that nodes get instead of `backup.s3.credentialsFile`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
-    /// A part of each claim's backups is read back this often; 0 is never. By default that is daily, unless the
-    /// cluster has backed volumes up with 0.3.0.
+    /// A part of each claim's backups is read back this often; 0 is never. By default that is daily.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_every_minutes: Option<u64>,
 }
@@ -132,6 +131,11 @@ impl VolumeBackupsConfig {
     pub const MAX_KEEP: u64 = 100;
     /// The most for `every_minutes`.
     pub const MAX_MINUTES: u64 = 60 * 24 * 366;
+
+    /// `verify_every_minutes`, with the default filled in.
+    pub fn verify_minutes(&self) -> u64 {
+        self.verify_every_minutes.unwrap_or(60 * 24)
+    }
 
     fn is_default(&self) -> bool {
         *self == Self::default()
@@ -220,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_section_without_new_options_is_written_as_releases_read_it() {
+    fn unset_options_are_not_written() {
         let config: BackupConfig = serde_json::from_value(json!({"directory": "/b"})).unwrap();
         assert_eq!(json!(config), json!({"directory": "/b", "everyMinutes": 60, "keep": 48, "mibPerSecond": 32}));
     }

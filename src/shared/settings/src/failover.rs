@@ -5,14 +5,12 @@ use std::time::Duration;
 use barque_model::pod_network::Failover;
 use serde::{Deserialize, Serialize};
 
-use crate::defaults::Defaults;
 use crate::error::ConfigError;
-use crate::generations::Feature;
 
 const REPLACE_AFTER_SECONDS: u64 = 15;
 const TERMINATION_DELAY_MS: u64 = 2_000;
 
-/// An option that is not set follows the cluster's [`Defaults`].
+/// Each switch is on unless it is set to false.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct FailoverConfig {
@@ -34,30 +32,36 @@ pub struct FailoverConfig {
     /// See [`Self::enforces_read_write_once`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enforce_read_write_once: Option<bool>,
+    /// Whether an unfit master closes its clients' connections, besides ending their watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_unfit_masters: Option<bool>,
+    /// Whether replicas spread again over zones that have recovered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<bool>,
+    /// Whether a replaceable Pod that cannot start, or whose node cannot run it, is replaced on another node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_stuck_pods: Option<bool>,
 }
 
 impl FailoverConfig {
     /// The settings that agents receive.
-    pub fn for_nodes(&self, defaults: Defaults) -> Failover {
-        let delays = Feature::TerminationDelay.is_default_in(defaults);
+    pub fn for_nodes(&self) -> Failover {
         Failover {
             avoid_dead_nodes: self.avoid_dead_nodes.unwrap_or(true),
-            reset_connections: self.reset_connections.unwrap_or(Feature::ResetConnections.is_default_in(defaults)),
-            termination_delay_ms: self.termination_delay_ms.unwrap_or(if delays { TERMINATION_DELAY_MS } else { 0 }),
+            reset_connections: self.reset_connections.unwrap_or(true),
+            termination_delay_ms: self.termination_delay_ms.unwrap_or(TERMINATION_DELAY_MS),
         }
     }
 
     /// When Pods of a dead machine are replaced; `None` if only tolerations decide.
-    pub fn replace_after(&self, defaults: Defaults) -> Option<Duration> {
-        let enabled = self
-            .replace_pods
-            .unwrap_or(Feature::ReplacePods.is_default_in(defaults) || self.replace_after_seconds.is_some());
-        enabled.then(|| Duration::from_secs(self.replace_after_seconds.unwrap_or(REPLACE_AFTER_SECONDS)))
+    pub fn replace_after(&self) -> Option<Duration> {
+        let seconds = self.replace_after_seconds.unwrap_or(REPLACE_AFTER_SECONDS);
+        self.replace_pods.unwrap_or(true).then_some(Duration::from_secs(seconds))
     }
 
     /// Whether Pods that share a `ReadWriteOnce` claim are kept to one node, even if its volume needs no attachment.
-    pub fn enforces_read_write_once(&self, defaults: Defaults) -> bool {
-        self.enforce_read_write_once.unwrap_or(Feature::ReadWriteOnce.is_default_in(defaults))
+    pub fn enforces_read_write_once(&self) -> bool {
+        self.enforce_read_write_once.unwrap_or(true)
     }
 
     /// Whether no option is set.
@@ -90,19 +94,19 @@ mod tests {
     }
 
     #[test]
-    fn existing_clusters_keep_their_behaviour_and_options_override_defaults() {
-        for (json, old, new) in [
-            ("{}", None, Some(15)),
-            (r#"{"replacePods": true}"#, Some(15), Some(15)),
-            (r#"{"replacePods": false}"#, None, None),
-            (r#"{"replaceAfterSeconds": 60}"#, Some(60), Some(60)),
+    fn everything_is_on_unless_it_is_switched_off() {
+        for (json, seconds) in [
+            ("{}", Some(15)),
+            (r#"{"replacePods": true}"#, Some(15)),
+            (r#"{"replacePods": false}"#, None),
+            (r#"{"replaceAfterSeconds": 60}"#, Some(60)),
         ] {
-            let seconds = |defaults| config(json).replace_after(defaults).map(|after| after.as_secs());
-            assert_eq!((seconds(Defaults::V1), seconds(Defaults::V2)), (old, new), "{json}");
+            assert_eq!(config(json).replace_after().map(|after| after.as_secs()), seconds, "{json}");
         }
-        assert_eq!([Defaults::V3, Defaults::V4].map(|it| config("{}").enforces_read_write_once(it)), [false, true]);
-        assert!(config(r#"{"enforceReadWriteOnce": true}"#).enforces_read_write_once(Defaults::V1));
-        assert_eq!(config("{}").for_nodes(Defaults::V1), Failover::default());
+        assert!(config("{}").enforces_read_write_once());
+        assert!(!config(r#"{"enforceReadWriteOnce": false}"#).enforces_read_write_once());
+        let expected = Failover { avoid_dead_nodes: true, reset_connections: true, termination_delay_ms: 2_000 };
+        assert_eq!(config("{}").for_nodes(), expected);
     }
 
     #[test]
@@ -114,6 +118,5 @@ mod tests {
         ] {
             assert!(config(json).check().is_err(), "{json}");
         }
-        assert!(serde_json::from_str::<Defaults>("5").unwrap_err().to_string().contains("1, 2, 3 or 4"));
     }
 }

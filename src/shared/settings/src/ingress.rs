@@ -2,9 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::defaults::Defaults;
 use crate::error::ConfigError;
-use crate::generations::Feature;
 
 /// The pinned version. `tests/tools/traefik-image.sh` builds the newest of its series that conda-forge has.
 pub const TRAEFIK_IMAGE: &str = "docker.io/library/traefik:v3.7.20";
@@ -33,7 +31,7 @@ pub enum IngressAddon {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct IngressConfig {
-    /// `true` installs it and `false` removes it. If unset, new clusters install it.
+    /// `true` installs it and `false` removes it. If unset, its objects are left alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// Traefik's image, instead of the one that this version pins.
@@ -59,14 +57,14 @@ impl IngressConfig {
     }
 
     /// Whether the add-on is installed.
-    pub fn is_enabled(&self, defaults: Defaults) -> bool {
-        self.enabled.unwrap_or(Feature::Ingress.is_default_in(defaults))
+    pub fn is_enabled(&self) -> bool {
+        self.enabled == Some(true)
     }
 
-    /// The leader's task. A master that has not opted in yet has none, so that it
+    /// The leader's task. A master on which `enabled` is unset has none, so that it
     /// does not remove what another one installed.
-    pub fn addon(&self, defaults: Defaults) -> Option<IngressAddon> {
-        if !self.is_enabled(defaults) {
+    pub fn addon(&self) -> Option<IngressAddon> {
+        if !self.is_enabled() {
             return self.enabled.map(|_| IngressAddon::Removed);
         }
         Some(IngressAddon::Installed(TraefikOptions {
@@ -101,11 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn existing_clusters_opt_in_and_only_an_explicit_false_removes() {
-        assert!(parse("{}").addon(Defaults::V1).is_none());
-        assert!(matches!(parse("{}").addon(Defaults::V2), Some(IngressAddon::Installed(_))));
-        assert!(matches!(parse("enabled: true").addon(Defaults::V1), Some(IngressAddon::Installed(_))));
-        assert!(matches!(parse("enabled: false").addon(Defaults::V2), Some(IngressAddon::Removed)));
+    fn only_true_installs_and_only_an_explicit_false_removes() {
+        assert!(parse("{}").addon().is_none());
+        assert!(matches!(parse("enabled: true").addon(), Some(IngressAddon::Installed(_))));
+        assert!(matches!(parse("enabled: false").addon(), Some(IngressAddon::Removed)));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The configuration as plain data: the file reader, and the sections that crates
 //! other than the server read, each with its defaults and validation.
 //!
-//! `barque-config` assembles the sections into whole files. It also holds the
-//! sections that only a component can validate, such as `admission` and `scheduler`.
+//! `barque-config` assembles the sections into a master's file.
 
 mod acme;
 mod agent_error;
@@ -10,15 +9,13 @@ mod api;
 mod audit;
 mod auth;
 mod backup;
+mod ceph;
 mod cluster;
-mod compat;
-mod defaults;
 pub mod duties;
 mod error;
 mod failover;
 mod fencing;
 mod file;
-pub mod generations;
 mod ingress;
 mod load_balancers;
 mod master;
@@ -36,11 +33,6 @@ mod upgrades;
 mod volumes;
 mod wireguard;
 
-/// Released items that Barque itself no longer uses.
-pub mod extensions {
-    pub use crate::compat::{AgentExtensions, document, names, parse};
-}
-
 pub use acme::AcmeConfig;
 pub use agent_error::{AgentError, check_provider_id};
 pub use api::ApiConfig;
@@ -51,8 +43,8 @@ pub use auth::{
 };
 pub use backup::{BackupConfig, S3Config, VolumeBackupsConfig};
 pub use barque_model::pod_network::Backend as PodNetworkBackend;
+pub use ceph::CephConfig;
 pub use cluster::{AdvertisedError, ClusterConfig, MemberConfig, advertised};
-pub use defaults::Defaults;
 pub use error::ConfigError;
 pub use failover::FailoverConfig;
 pub use fencing::FenceCommandConfig;

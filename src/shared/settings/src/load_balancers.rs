@@ -9,9 +9,7 @@ use barque_model::pod_network::Settings;
 use ipnet::{IpAddrRange, IpNet, Ipv4AddrRange, Ipv6AddrRange};
 use serde::{Deserialize, Serialize};
 
-use crate::defaults::Defaults;
 use crate::error::ConfigError;
-use crate::generations::Feature;
 use crate::pod_backend::{UNROUTABLE, invalid};
 
 const POOLS: &str = "loadBalancers.pools";
@@ -21,7 +19,7 @@ const SSH_PORT: u16 = 22;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct LoadBalancersConfig {
-    /// By default on in new clusters, and wherever there is a pool.
+    /// If unset, on wherever there is a pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// Virtual IPs. Without any, Services are served at the nodes' addresses.
@@ -143,8 +141,8 @@ impl fmt::Display for AddressRange {
 
 impl LoadBalancersConfig {
     /// Whether Services get addresses, with the default filled in.
-    pub fn is_enabled(&self, defaults: Defaults) -> bool {
-        self.enabled.unwrap_or(Feature::LoadBalancers.is_default_in(defaults) || !self.pools.is_empty())
+    pub fn is_enabled(&self) -> bool {
+        self.enabled.unwrap_or(!self.pools.is_empty())
     }
 
     /// Whether nothing is set.

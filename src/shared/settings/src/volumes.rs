@@ -1,10 +1,12 @@
-//! `volumes`: the NFS export behind the StorageClass `nfs`.
+//! `volumes`: the storage behind the StorageClasses `nfs` and `ceph`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+
+use crate::ceph::CephConfig;
 
 /// Version 3 mounts paths of up to 1,024 bytes (RFC 1813, `MNTPATHLEN`), and a volume adds up to 256.
 const MAX_PATH_BYTES: usize = 768;
@@ -18,6 +20,9 @@ pub struct VolumesConfig {
     /// The export of the class `nfs`, as `SERVER:/PATH`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nfs: Option<NfsExport>,
+    /// The Ceph behind the class `ceph`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ceph: Option<CephConfig>,
 }
 
 impl VolumesConfig {
@@ -153,7 +158,7 @@ mod tests {
             let export: NfsExport = text.parse().unwrap();
             assert_eq!((export.server(), export.path()), (server, path));
             assert_eq!(NfsExport::new(server, path).as_ref(), Ok(&export));
-            let config = VolumesConfig { nfs: Some(export) };
+            let config = VolumesConfig { nfs: Some(export), ceph: None };
             let written = serde_yaml::to_string(&config).unwrap();
             assert_eq!(serde_yaml::from_str::<VolumesConfig>(&written).unwrap(), config);
         }

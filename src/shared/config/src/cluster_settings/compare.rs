@@ -1,53 +1,29 @@
 //! Compares effective configurations: of two masters, or of one before and after a change.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use barque_process::files;
-use barque_settings::BackupConfig;
 use serde_json::{Value, json};
 
-use super::document::{chosen, file_options, held_sections, later_sections, sha256};
+use super::document::{SECTIONS, chosen, file_options, sha256};
 use super::tree;
-use crate::master::MasterConfig;
+use crate::server::ServerConfig;
 
-/// The sections of [`ServerConfig`](crate::ServerConfig) that should be the same on all masters.
-pub const COMPARED: [&str; 17] = [
-    "acme",
-    "addressHook",
-    "admission",
-    "audit",
-    "auth",
-    "autoscaling",
-    "backup",
-    "defaults",
-    "failover",
-    "ingress",
-    "loadBalancers",
-    "podNetworks",
-    "publish",
-    "services",
-    "vip",
-    "volumes",
-    "wireguard",
-];
-
-/// [`COMPARED`] and the later sections.
+/// The sections that should be the same on all masters, by name.
 pub fn compared_sections() -> Vec<&'static str> {
-    COMPARED.into_iter().chain(later_sections()).collect()
+    let mut sections: Vec<_> = SECTIONS.into_iter().chain(["addressHook", "podNetworks", "services"]).collect();
+    sections.sort_unstable();
+    sections
 }
 
-impl MasterConfig {
+impl ServerConfig {
     /// A digest of each of [`compared_sections`] that is not at its default. Files count by content and
     /// a machine's own paths not at all. Defaults are left out, so that versions with more options agree.
     pub fn digests(&self) -> BTreeMap<String, String> {
-        let mut sections = chosen(&self.document(), &compared_sections());
-        // Whether no section means no backups depends on `defaults`.
-        let backups = BackupConfig { directory: PathBuf::new(), ..self.backups() };
-        let backups = json!(backups);
-        if let (Some(own), Some(defaults)) = (backups.as_object(), json!(BackupConfig::default()).as_object()) {
-            sections.insert("backup".to_owned(), Value::Object(tree::without_defaults(own, defaults)));
-        }
+        let (mut own, defaults) = (self.with_effective_values(), Self::blank().with_effective_values());
+        own.omit_default_plugin();
+        let mut sections = chosen(&own.document(), &defaults.document(), &compared_sections());
         // The command may differ between zones, but a leader without any would move no floating IP.
         if let Some(hook) = sections.get_mut("addressHook") {
             *hook = json!(true);
@@ -65,6 +41,6 @@ impl MasterConfig {
     /// Whether two configurations of a master agree in all that the cluster can hold.
     pub fn has_same_settings(&self, other: &Self) -> bool {
         let (own, other) = (self.document(), other.document());
-        held_sections().into_iter().all(|section| own.get(section) == other.get(section))
+        SECTIONS.into_iter().all(|section| own.get(section) == other.get(section))
     }
 }

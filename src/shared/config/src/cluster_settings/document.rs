@@ -8,18 +8,17 @@ use std::path::{Path, PathBuf};
 use barque_input::Problem;
 use barque_process::errors::chain;
 use barque_process::files;
-use barque_settings::{AuthConfig, Defaults, LoadBalancersConfig, PodNetworksConfig, ServicesConfig, generations};
+use barque_settings::LoadBalancersConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::tree::{self, Tree};
-use crate::admission::AdmissionConfig;
-use crate::autoscaling::AutoscalingConfig;
+use crate::migrate;
 use crate::server::ServerConfig;
 
-/// The sections of [`ServerConfig`] that the cluster can hold. [`held_sections`] has the later ones too.
-pub const SECTIONS: [&str; 13] = [
+/// The sections of [`ServerConfig`] that the cluster can hold.
+pub const SECTIONS: [&str; 17] = [
     "acme",
     "admission",
     "audit",
@@ -27,8 +26,12 @@ pub const SECTIONS: [&str; 13] = [
     "autoscaling",
     "backup",
     "failover",
+    "images",
     "ingress",
     "loadBalancers",
+    "nodes",
+    "notifications",
+    "ports",
     "publish",
     "vip",
     "volumes",
@@ -50,6 +53,14 @@ const SECRET_FILES: [&str; 9] = [
 const CA_FILES: [&str; 5] =
     ["acme.caFile", "auth.oidc.caFile", "auth.requestHeader.ca", "backup.s3.caFile", "notifications.caFile"];
 const POLICY_FILES: [&str; 2] = ["audit.policyFile", "auth.authenticationConfig"];
+/// Options that name a file to read, or a list of them, and that only a master's own file can set.
+pub const OWN_FILES: [&str; 5] = [
+    "auth.authorization.configFile",
+    "auth.serviceAccounts.signingKey",
+    "auth.serviceAccounts.verificationKeys",
+    "scheduler.configFile",
+    "storage.encryptionKeys",
+];
 /// Options of [`SECTIONS`] that name a place on one machine, or a file that names others.
 pub(super) const MACHINE_OPTIONS: [&str; 5] = [
     "audit.logFile",
@@ -61,18 +72,10 @@ pub(super) const MACHINE_OPTIONS: [&str; 5] = [
 /// An option that is added later and named like this is refused until it is listed above.
 const PATH_SUFFIXES: [&str; 6] = ["File", "Directory", ".directory", "Command", ".command", ".kubeconfig"];
 const MAX_BYTES: usize = 256 << 10;
+/// Options that open ports, so that they are off unless set. A new cluster has them on.
+const NEW_CLUSTER: [&str; 3] = ["ingress.enabled", "loadBalancers.enabled", "ports.allAddresses"];
 /// In a master's data directory.
 pub(super) const DIRECTORY: &str = "settings";
-
-/// All sections of `server.yaml` that the cluster can hold.
-pub fn held_sections() -> Vec<&'static str> {
-    SECTIONS.into_iter().chain(later_sections()).collect()
-}
-
-/// The sections that [`ServerConfig`] lacks. The cluster can hold them all.
-pub(super) fn later_sections() -> impl Iterator<Item = &'static str> {
-    generations::options_after(Defaults::LATEST.into()).filter(|name| !name.contains('.'))
-}
 
 /// The options that name a file whose content the cluster can hold.
 pub fn file_options() -> impl Iterator<Item = &'static str> {
@@ -88,12 +91,7 @@ pub(super) fn sha256(bytes: &[u8]) -> String {
 }
 
 /// Those of the sections that a whole document has, without options that have their default.
-pub(super) fn chosen(document: &Value, sections: &[&str]) -> Tree {
-    let defaults = json!({
-        "admission": AdmissionConfig::default(), "auth": AuthConfig::default(),
-        "autoscaling": AutoscalingConfig::default(), "loadBalancers": LoadBalancersConfig::default(),
-        "podNetworks": PodNetworksConfig::default(), "services": ServicesConfig::default(),
-    });
+pub(super) fn chosen(document: &Value, defaults: &Value, sections: &[&str]) -> Tree {
     let both = document.as_object().zip(defaults.as_object());
     let mut chosen = both.map(|(own, defaults)| tree::without_defaults(own, defaults)).unwrap_or_default();
     chosen.retain(|section, _| sections.contains(&section.as_str()));
@@ -107,8 +105,7 @@ pub(super) fn chosen(document: &Value, sections: &[&str]) -> Tree {
 pub fn keep_machine_options(document: &mut Value) {
     let Some(own) = document.as_object_mut() else { return };
     let kept = MACHINE_OPTIONS.map(|option| (option, tree::remove(own, option)));
-    let held = held_sections();
-    own.retain(|section, value| !held.contains(&section.as_str()) || section == "vip" && value.is_null());
+    own.retain(|section, value| !SECTIONS.contains(&section.as_str()) || section == "vip" && value.is_null());
     for (option, value) in kept {
         if let Some(value) = value.filter(|value| *value != json!([])) {
             tree::set(own, option, value);
@@ -122,20 +119,37 @@ pub fn keep_machine_options(document: &mut Value) {
 pub struct ClusterSettings(Tree);
 
 impl ClusterSettings {
-    /// The options of a master's file that the cluster can hold and that are no defaults.
-    /// Files are still paths; see [`Self::read_files`].
-    pub fn chosen_in(document: &Value) -> Self {
-        let mut settings = Self(chosen(document, &held_sections()));
-        // A section with only a directory turns backups on.
-        if document["backup"].is_object() && settings.get("backup").is_none() {
-            settings.set("backup.enabled", Value::Bool(true));
+    /// What a new cluster has before anybody has chosen anything.
+    pub fn for_new_cluster() -> Self {
+        let mut settings = Self::default();
+        for option in NEW_CLUSTER {
+            settings.set(option, Value::Bool(true));
         }
         settings
     }
 
+    /// Whether these only switch on what is on in a new cluster, as the first settings of every release do.
+    pub fn is_seed(&self) -> bool {
+        let defaults = ServerConfig::blank().with_effective_values().document();
+        let is_on = |option: &str| {
+            NEW_CLUSTER.contains(&option)
+                || migrate::RETIRED.contains(&option)
+                || defaults.pointer(&format!("/{}", option.replace('.', "/"))) == Some(&Value::Bool(true))
+        };
+        !self.0.is_empty() && self.options().iter().all(|(option, value)| **value == true && is_on(option))
+    }
+
+    /// The options of a master's file that the cluster can hold and that are no defaults.
+    /// Retired keys are not among them. Files are still paths; see [`Self::read_files`].
+    pub fn chosen_in(document: &Value) -> Self {
+        let mut defaults = ServerConfig::blank().document();
+        defaults["loadBalancers"] = json!(LoadBalancersConfig::default());
+        Self(chosen(document, &defaults, &SECTIONS))
+    }
+
     /// As [`Self::chosen_in`], for a configuration.
     pub fn of(config: &ServerConfig) -> Self {
-        Self::chosen_in(&serde_json::to_value(config).unwrap_or_default())
+        Self::chosen_in(&config.document())
     }
 
     /// The value of an option or a section, such as `loadBalancers.pools`.
@@ -211,9 +225,9 @@ impl ClusterSettings {
     /// Checks that only the cluster's options are set, and no path. Types and values are checked after a merge.
     pub fn check(&self) -> Result<(), Problem> {
         const OWN_FILE: &str = "is set only in a machine's own file";
-        let held = held_sections();
-        if let Some(section) = self.0.keys().find(|section| !held.contains(&section.as_str())) {
-            let message = format!("is unknown, or {OWN_FILE}; the cluster holds {}", held.join(", "));
+        let is_held = |section: &str| SECTIONS.contains(&section) || migrate::is_retired_section(section);
+        if let Some(section) = self.0.keys().find(|section| !is_held(section)) {
+            let message = format!("is unknown, or {OWN_FILE}; the cluster holds {}", SECTIONS.join(", "));
             return Err(Problem::new(section, message));
         }
         if let Some(option) = MACHINE_OPTIONS.into_iter().find(|option| self.get(option).is_some()) {

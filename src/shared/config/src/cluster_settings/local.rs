@@ -122,9 +122,6 @@ pub fn propose(data_dir: &Path, settings: &ClusterSettings, note: &str) -> Resul
 /// Gives a master of a cluster that is being created [`ClusterSettings::for_new_cluster`]. The first one commits them.
 pub fn seed_new_cluster(data_dir: &Path, is_first: bool) -> Result<(), FileError> {
     let settings = ClusterSettings::for_new_cluster();
-    if settings == ClusterSettings::default() {
-        return Ok(());
-    }
     // `config undo` does not go back before a first version with this note.
     if is_first { propose(data_dir, &settings, "install") } else { inherit(data_dir, &settings) }
 }

@@ -3,20 +3,17 @@
 
 mod compare;
 mod document;
-mod generation;
 mod local;
-mod tree;
+pub(crate) mod tree;
 
 use std::path::{Path, PathBuf};
 
 use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
-pub use self::compare::{COMPARED, compared_sections};
-pub use self::document::{ClusterSettings, SECTIONS, file_options, held_sections, keep_machine_options};
+pub use self::compare::compared_sections;
+pub use self::document::{ClusterSettings, OWN_FILES, SECTIONS, file_options, keep_machine_options};
 pub use self::local::{LocalCopy, Trial, inherit, local, propose, seed_new_cluster, write_files};
-pub use crate::compat::{digests, digests_extended, same_sections};
-use crate::master::MasterConfig;
 use crate::server::ServerConfig;
 
 /// Merges settings, by default the master's local copy, under the document of its file.
@@ -31,11 +28,10 @@ pub fn merge(document: &mut Value, data_dir: Option<&Path>, settings: Option<&Cl
 }
 
 /// Reads a master's file together with its copy of the cluster's settings, without checking the result.
-/// Returns only [`MasterConfig::base`].
 pub fn read_effective(path: &Path) -> Result<ServerConfig, ConfigError> {
     Source::read(path, &[])?.parse_with(|mut document| {
         merge(&mut document, None, None);
-        Ok(MasterConfig::parse(document)?.base)
+        ServerConfig::parse(document)
     })
 }
 

@@ -19,7 +19,7 @@ fn file(data_dir: &Path, more: &str) -> Value {
 
 fn effective(mut document: Value) -> (ServerConfig, Vec<String>) {
     let overridden = merge(&mut document, None, None);
-    (serde_json::from_value(document).unwrap(), overridden)
+    (ServerConfig::parse(document).unwrap(), overridden)
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn digests_ignore_where_files_are() {
     let [a, b] = [(), ()].map(|()| tempfile::tempdir().unwrap());
     let of = |dir: &Path, tokens: &str| {
         inherit(dir, &settings(&format!("auth: {{tokenFile: {{content: {tokens}}}}}"))).unwrap();
-        digests(&effective(file(dir, "zone: a")).0)
+        effective(file(dir, "zone: a")).0.digests()
     };
     assert_eq!(of(a.path(), "x"), of(b.path(), "x"));
     assert_ne!(of(a.path(), "x"), of(b.path(), "z"));
@@ -81,7 +81,7 @@ fn digests_ignore_where_files_are() {
 #[test]
 fn digests_tell_only_whether_there_is_an_address_hook() {
     let dir = tempfile::tempdir().unwrap();
-    let of = |more: &str| digests(&effective(file(dir.path(), more)).0);
+    let of = |more: &str| effective(file(dir.path(), more)).0.digests();
     assert_eq!(of("addressHook: {command: [a]}"), of("addressHook: {command: [b]}"));
     assert_ne!(of("addressHook: {command: [a]}"), of("zone: a"));
 }
@@ -96,49 +96,60 @@ fn a_file_splits_into_the_clusters_options_and_the_machines() {
     assert_eq!(document, json!({"id": 1, "audit": {"logFile": "l"}}));
 }
 
-mod later_options {
-    use serde_json::json;
-
-    use crate::cluster_settings::*;
-    use crate::{Extensions, ServerConfig, overrides};
-
-    fn effective(settings: &ClusterSettings, failover: serde_json::Value) -> (ServerConfig, Extensions, Vec<String>) {
-        let mut document = json!({
-            "id": 1, "name": "m1", "dataDir": "/d", "api": {"listen": "0.0.0.0:1"}, "cluster": {"listen": "0.0.0.0:2"},
-            "tls": {"ca": "a", "certificate": "b", "key": "c"}, "failover": failover,
-        });
-        let overridden = merge(&mut document, None, Some(settings));
-        let (config, extensions) = Extensions::parse(document).unwrap();
-        (config, extensions, overridden)
+#[test]
+fn masters_that_behave_alike_have_equal_digests() {
+    let dir = tempfile::tempdir().unwrap();
+    let of = |more: &str| effective(file(dir.path(), more)).0.digests();
+    assert!(of("zone: a").is_empty());
+    for more in [
+        "defaults: 1, releases: {strict: false}",
+        "failover: {rebalance: true, terminationDelayMs: 2000, replaceAfterSeconds: 15}, images: {backUp: true}",
+        "backup: {directory: /b, volumes: {verifyEveryMinutes: 1440}}, nodes: {mountNamespaces: true}",
+        "admission: {enable: [NamespaceIsolation]}, loadBalancers: {enabled: false}, ports: {allAddresses: false}",
+    ] {
+        assert_eq!(of(more), of("zone: a"), "{more}");
     }
-
-    /// Also keeps out a new default for an option that only a machine's file can have.
-    #[test]
-    fn only_a_new_cluster_gets_new_defaults_and_a_file_wins() {
-        let new = ClusterSettings::for_new_cluster();
-        new.check().unwrap();
-        assert_eq!(effective(&new, json!({})).1, Extensions::for_new_cluster());
-        assert_eq!(effective(&ClusterSettings::default(), json!({})).1.rebalance, None);
-        let (unset, chosen) = (json!(Extensions::default()), json!(Extensions::for_new_cluster()));
-        for (option, value) in chosen.as_object().unwrap() {
-            assert!([value, &json!(null), &json!({})].contains(&&unset[option]), "{option} must be an Option");
-        }
-        let (_, extensions, overridden) = effective(&new, json!({"rebalance": false}));
-        assert_eq!((extensions.rebalance, overridden), (Some(false), vec!["failover.rebalance".to_owned()]));
-        assert_eq!(extensions.document(&json!({}))["failover"]["rebalance"], false);
+    assert_eq!(of("defaults: 2"), of("ingress: {enabled: true}, loadBalancers: {enabled: true}"));
+    for (more, section) in [
+        ("failover: {rebalance: false}", "failover"),
+        ("backup: {enabled: false}", "backup"),
+        ("ingress: {enabled: false}", "ingress"),
+        ("admission: {disable: [NamespaceIsolation]}", "admission"),
+    ] {
+        assert_eq!(of(more).keys().collect::<Vec<_>>(), [section]);
     }
+}
 
-    #[test]
-    fn the_cluster_holds_and_compares_a_later_section() {
-        let settings = ClusterSettings::chosen_in(&json!({"notifications": {"receiversFile": {"content": "SECRET"}}}));
-        settings.check().unwrap();
-        let (config, extensions, _) = effective(&settings, json!({"rebalance": true}));
-        let mut differing = digests_extended(&config, &extensions);
-        differing.retain(|section, digest| digests(&config).get(section) != Some(digest));
-        assert_eq!(differing.keys().collect::<Vec<_>>(), ["failover", "notifications"]);
-        let in_force = overrides::in_force_extended(&config, &extensions);
-        assert!(in_force["notifications.receiversFile"].starts_with("/d/settings/"));
-        assert!(!json!([settings.without_secrets(), in_force]).to_string().contains("SECRET"));
-        assert_eq!(Extensions::default().document(&json!({})), json!({}), "0.3.0 must see nothing");
-    }
+#[test]
+fn the_clusters_settings_win_over_what_a_file_implies() {
+    let dir = tempfile::tempdir().unwrap();
+    let stored = settings("{ingress: {enabled: false}, traefik: {strict: false}}");
+    stored.check().unwrap();
+    inherit(dir.path(), &stored).unwrap();
+    let (config, overridden) = effective(file(dir.path(), "defaults: 4"));
+    assert_eq!((config.ingress.enabled, config.load_balancers.enabled), (Some(false), Some(true)));
+    assert!(overridden.is_empty());
+}
+
+#[test]
+fn the_first_settings_of_each_release_are_a_seed() {
+    let mut released = settings(
+        "{failover: {drainUnfitMasters: true, rebalance: true, replaceStuckPods: true}, releases: {strict: true}, \
+         images: {copyBetweenNodes: true, pinComposeProjects: true}, nodes: {mountNamespaces: true}}",
+    );
+    assert!(released.is_seed() && ClusterSettings::for_new_cluster().is_seed());
+    ClusterSettings::for_new_cluster().check().unwrap();
+    released.set("failover.rebalance", json!(false));
+    assert!(!released.is_seed() && !ClusterSettings::default().is_seed());
+    assert!(!settings("auth: {anonymous: true}").is_seed());
+}
+
+#[test]
+fn flags_name_a_secret_file_without_its_content() {
+    let dir = tempfile::tempdir().unwrap();
+    let stored = settings("notifications: {receiversFile: {content: SECRET}}");
+    inherit(dir.path(), &stored).unwrap();
+    let flags = crate::overrides::flags(&effective(file(dir.path(), "zone: a")).0);
+    assert!(Path::new(&flags["notifications.receiversFile"]).starts_with(dir.path()));
+    assert!(!json!([stored.without_secrets(), flags]).to_string().contains("SECRET"));
 }

@@ -58,15 +58,7 @@ impl Source {
         for (line, what) in syntax::paste_damage(&text) {
             warn(path, format!("line {line}: {what}"));
         }
-        let roots = match syntax::documents(&text) {
-            Ok(roots) => roots,
-            Err(error) => {
-                // Earlier releases used libyaml, and whatever they accepted must still load.
-                let value: Value = serde_yaml::from_str(&text).map_err(|_| malformed(path, &error))?;
-                warn(path, format!("{error}; read anyway, without checking for repeated options"));
-                vec![Node { origin: Origin::File, kind: value.into() }]
-            }
-        };
+        let roots = syntax::documents(&text).map_err(|error| malformed(path, error))?;
         Ok(roots.into_iter().map(|root| Self::new(path, root)).collect())
     }
 
@@ -94,17 +86,6 @@ impl Source {
         self
     }
 
-    /// Whether any key occurs twice.
-    pub fn has_repeats(&self) -> bool {
-        !self.merged().1.is_empty()
-    }
-
-    fn merged(&self) -> (Node, Vec<Repeat>) {
-        let (mut root, mut repeats) = (self.root.clone(), Vec::new());
-        root.merge_repeats("", &mut repeats);
-        (root, repeats)
-    }
-
     /// Deserializes the document.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, ConfigError> {
         self.parse_with(barque_input::from_value)
@@ -113,31 +94,17 @@ impl Source {
     /// Passes the document to a function that deserializes and validates it. The function
     /// is called again after each type error that has only one remedy.
     pub fn parse_with<T>(&self, parse: impl Fn(Value) -> Result<T, Problem>) -> Result<T, ConfigError> {
-        let (merged, repeats) = self.merged();
+        let (mut merged, mut repeats) = (self.root.clone(), Vec::new());
+        merged.merge_repeats("", &mut repeats);
         let conflicts: Vec<_> = repeats.iter().filter(|repeat| repeat.conflicts).map(describe).collect();
         if self.strict && !conflicts.is_empty() {
             return Err(self.invalid(conflicts.join("; ")));
         }
-        let error = match self.attempt(merged, &parse) {
-            Ok(parsed) => {
-                for repeat in &repeats {
-                    let outcome = if repeat.conflicts { "using the later one" } else { "merged" };
-                    warn(&self.path, format!("{}; {outcome}", describe(repeat)));
-                }
-                return Ok(parsed);
-            }
-            Err(error) if repeats.is_empty() => return Err(error),
-            Err(error) => error,
-        };
-        // Earlier releases dropped all blocks but the last. Such a file must still start.
-        let Ok(parsed) = self.attempt(self.root.clone(), &parse) else { return Err(error) };
-        let cause = error.detail();
-        let repeats: Vec<_> = repeats.iter().map(describe).collect();
-        let message = format!("{}; merging fails ({cause})", repeats.join("; "));
-        if self.strict {
-            return Err(self.invalid(message));
+        let parsed = self.attempt(merged, &parse)?;
+        for repeat in &repeats {
+            let outcome = if repeat.conflicts { "using the later one" } else { "merged" };
+            warn(&self.path, format!("{}; {outcome}", describe(repeat)));
         }
-        warn(&self.path, format!("{message}; ignoring the earlier of each"));
         Ok(parsed)
     }
 
@@ -241,7 +208,7 @@ fn parse_set(entry: &str) -> Result<(String, Node), ConfigError> {
         Ok(documents) => documents.into_iter().next().map_or_else(|| Value::Null.into(), |node| node.kind),
         // `[::]:6443` looks like the start of a list.
         Err(_) if text.parse::<std::net::SocketAddr>().is_ok() => Value::from(text).into(),
-        Err(error) => serde_yaml::from_str::<Value>(text).map_err(|_| bad_set(entry, error.message))?.into(),
+        Err(error) => return Err(bad_set(entry, error.message)),
     };
     let mut value = Node { origin: Origin::File, kind };
     value.visit(0, &mut |node, _| node.origin = Origin::Set(entry.to_owned()));

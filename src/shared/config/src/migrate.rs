@@ -1,0 +1,152 @@
+//! Reads the files, settings and backups that masters of earlier releases wrote.
+//!
+//! Those have `defaults: N`, which chose a set of default values, and switches for behaviour that is now always on.
+//! The cluster's stored settings keep the switches, because masters of 0.6.0 read them.
+
+use std::path::Path;
+use std::sync::Once;
+
+use barque_input::Problem;
+use barque_settings::source::warn;
+use serde_json::{Value, json};
+
+use crate::cluster_settings::{ClusterSettings, tree};
+
+/// Switches whose behaviour is always on. Their sections have no other option.
+pub const RETIRED: [&str; 5] =
+    ["identities.kubernetes", "releases.strict", "teams.wildcardsOwnNames", "traefik.internalGuards", "traefik.strict"];
+
+/// The options that are off unless they are set, and that a file with `defaults: 2` or more asks for.
+pub const IMPLIED: [&str; 2] = ["ingress.enabled", "loadBalancers.enabled"];
+
+/// The sections of [`RETIRED`], some of them twice.
+fn retired_sections() -> impl Iterator<Item = &'static str> {
+    RETIRED.into_iter().filter_map(|option| Some(option.split_once('.')?.0))
+}
+
+pub(crate) fn is_retired_section(name: &str) -> bool {
+    retired_sections().any(|section| section == name)
+}
+
+/// Drops `defaults` and the [`RETIRED`] keys from a master's document, and sets those of [`IMPLIED`] that it asks for.
+///
+/// The cluster's settings must be merged into the document first. Otherwise an implied value would override them.
+pub fn master(document: &mut Value) {
+    static WARNED: [Once; RETIRED.len()] = [const { Once::new() }; RETIRED.len()];
+    let Some(own) = document.as_object_mut() else { return };
+    for (option, warned) in RETIRED.into_iter().zip(&WARNED) {
+        if tree::remove(own, option).as_ref().is_some_and(is_false) {
+            let message = format!("{option}=false is ignored: it is always on; remove it, or set it to true");
+            warned.call_once(|| warn(Path::new("settings"), message));
+        }
+    }
+    own.retain(|section, value| !(is_retired_section(section) && (value.is_null() || *value == json!({}))));
+    // The file reader accepts a quoted number.
+    let number = |value: Value| value.as_f64().or_else(|| value.as_str()?.parse().ok());
+    if own.remove("defaults").and_then(number).is_some_and(|defaults| defaults >= 2.0) {
+        for option in IMPLIED {
+            let section = option.split('.').next().and_then(|section| own.get(section));
+            let is_malformed = section.is_some_and(|section| !section.is_object() && !section.is_null());
+            if !is_malformed && tree::get(own, option).is_none_or(Value::is_null) {
+                tree::set(own, option, Value::Bool(true));
+            }
+        }
+    }
+}
+
+/// In any spelling that the file reader accepts.
+fn is_false(value: &Value) -> bool {
+    let is_word = |text: &str| ["false", "no", "n", "off"].iter().any(|word| text.eq_ignore_ascii_case(word));
+    value.as_bool() == Some(false) || value.as_str().is_some_and(is_word)
+}
+
+/// Adds the flags from which commands of 0.6.0 conclude that the cluster has every default.
+pub(crate) fn add_flags(flags: &mut impl Extend<(String, String)>) {
+    let all = RETIRED.into_iter().map(|option| (option, "true")).chain([("defaults", "4")]);
+    flags.extend(all.map(|(option, value)| (option.to_owned(), value.to_owned())));
+}
+
+impl ClusterSettings {
+    /// A copy without the [`RETIRED`] keys, to be shown.
+    pub fn without_retired(&self) -> Self {
+        let mut shown = self.clone();
+        for section in retired_sections() {
+            shown.set(section, Value::Null);
+        }
+        shown
+    }
+
+    /// Completes the settings that a user submits in place of `current`.
+    ///
+    /// A [`RETIRED`] key that they leave out keeps its value, and an option of [`IMPLIED`] that they unset becomes
+    /// true, as it would be in a new cluster.
+    ///
+    /// # Errors
+    /// If they give a retired key a new value other than true.
+    pub fn follow(&mut self, current: &Self) -> Result<(), Problem> {
+        let is_unset = |settings: &Self, option: &str| settings.get(option).is_none_or(Value::is_null);
+        for option in RETIRED {
+            let (new, old) = (self.get(option), current.get(option));
+            if is_unset(self, option) {
+                self.set(option, old.cloned().unwrap_or_default());
+            } else if new != old && new != Some(&Value::Bool(true)) {
+                return Err(Problem::new(option, "is always on, and cannot be switched off"));
+            }
+        }
+        for option in IMPLIED {
+            if is_unset(self, option) && !is_unset(current, option) {
+                self.set(option, Value::Bool(true));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn yaml<T: serde::de::DeserializeOwned>(text: &str) -> T {
+        serde_yaml::from_str(text).unwrap()
+    }
+
+    #[test]
+    fn retired_keys_are_dropped_and_what_defaults_asked_for_is_kept() {
+        let both = "{ingress: {enabled: true}, loadBalancers: {enabled: true}}";
+        for (old, new) in [
+            ("{}", "{}"),
+            ("defaults: 1", "{}"),
+            ("defaults: 2", both),
+            ("{defaults: '4', ingress: null, loadBalancers: {enabled: null}}", both),
+            ("{defaults: 4, ingress: {enabled: false}}", "{ingress: {enabled: false}, loadBalancers: {enabled: true}}"),
+            ("{defaults: 4, ingress: false}", "{ingress: false, loadBalancers: {enabled: true}}"),
+            ("{traefik: {strict: false, internalGuards: true}, teams: {}, releases: null, id: 1}", "{id: 1}"),
+            ("identities: {kubernetes: true, other: 1}", "identities: {other: 1}"),
+        ] {
+            let mut document: Value = yaml(old);
+            master(&mut document);
+            assert_eq!(document, yaml::<Value>(new), "{old}");
+        }
+    }
+
+    #[test]
+    fn a_change_keeps_retired_keys_and_cannot_switch_one_off() {
+        let (off, on) = ("releases: {strict: false}", "releases: {strict: true}");
+        for (current, submitted, expected) in [
+            (off, "{}", Some(off)),
+            (off, off, Some(off)),
+            (off, on, Some(on)),
+            (on, off, None),
+            ("{}", off, None),
+            ("{}", "{}", Some("{}")),
+            ("ingress: {enabled: false, image: a}", "{}", Some("ingress: {enabled: true}")),
+            ("loadBalancers: {enabled: true}", "loadBalancers: {}", Some("loadBalancers: {enabled: true}")),
+            ("ingress: {enabled: true}", "ingress: {enabled: false}", Some("ingress: {enabled: false}")),
+        ] {
+            let mut settings: ClusterSettings = yaml(submitted);
+            let followed = settings.follow(&yaml(current)).ok().map(|()| json!(settings));
+            assert_eq!(followed, expected.map(yaml::<Value>), "{current} to {submitted}");
+        }
+        assert_eq!(json!(yaml::<ClusterSettings>(off).without_retired()), json!({}));
+    }
+}
