@@ -16,9 +16,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// A log that cannot be read is reported in the output.
 pub async fn read(nodes: &dyn NodeProxy, suspect: Suspect) -> FailureOutput {
     let (name, node) = (&suspect.pod.key().object, suspect.pod.text(&["spec", "nodeName"]));
-    let mut output = FailureOutput::default();
-    (output.namespace, output.pod) = (name.namespace.to_string(), name.name.to_string());
-    output.container.clone_from(&suspect.container);
+    let mut output = FailureOutput {
+        namespace: name.namespace.to_string(),
+        pod: name.name.to_string(),
+        container: suspect.container.clone(),
+        ..FailureOutput::default()
+    };
     let request = LogRequest {
         namespace: output.namespace.clone(),
         pod: output.pod.clone(),

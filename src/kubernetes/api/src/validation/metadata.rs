@@ -247,14 +247,6 @@ pub fn validate_labels_and_annotations(metadata: &Value) -> Vec<FieldError> {
     report.errors
 }
 
-/// Rules for the `fieldManager` of a request.
-#[must_use]
-pub fn validate_field_manager(manager: &str) -> Vec<FieldError> {
-    let mut report = Report::default();
-    field_manager(&mut report, manager, &Path::root("fieldManager"));
-    report.errors
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;

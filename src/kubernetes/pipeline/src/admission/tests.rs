@@ -137,7 +137,15 @@ fn most_plugins_have_nothing_to_do_with_a_config_map() {
     let new = [&["NamespaceLifecycle"][..], &open, &["ResourceQuota"]].concat();
     assert_eq!(handled("configmaps", Operation::Create), new);
     let pod = handled("pods", Operation::Create);
-    for name in ["LimitRanger", "ServiceAccount", "PodSecurity", "Priority", "RuntimeClass", "ResourceQuota"] {
+    for name in [
+        "LimitRanger",
+        "ServiceAccount",
+        "PodSecurity",
+        "Priority",
+        "RuntimeClass",
+        "NamespaceIsolation",
+        "ResourceQuota",
+    ] {
         assert!(pod.contains(&name), "{name}");
     }
 }

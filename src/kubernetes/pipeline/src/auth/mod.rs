@@ -15,11 +15,10 @@ pub mod webhook;
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
 pub use authn::{Authenticator, Credentials, Identity, WEBSOCKET_TOKEN};
 pub use authz::{AlwaysAllow, Attributes, Authorizer, Authorizers, Decision, Privileged, UserRules};
 pub use rbac::RbacAuthorizer;
+use serde_json::{Value, json};
 pub use tokens::{TokenFile, TokenFileError};
 
 /// The user's group that may everything.
@@ -30,8 +29,6 @@ pub const NODES: &str = "system:nodes";
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// The group of everybody who is not.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// May read `/metrics` and the health pages.
-pub const MONITORING: &str = "system:monitoring";
 /// The user's name when nobody has proved to be anybody.
 pub const ANONYMOUS: &str = "system:anonymous";
 /// Key of what is known beyond that of a service account's Pod: the node on

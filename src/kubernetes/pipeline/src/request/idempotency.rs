@@ -41,8 +41,7 @@ impl Fingerprint {
         Op::Delete(self.key())
     }
 
-    /// Fails with 422 if `request` was committed with another fingerprint. Writes
-    /// through masters of version 0.1.0 have none, and match any.
+    /// Fails with 422 if `request` was committed with another fingerprint. A write without one matches any.
     pub(crate) fn verify(self, view: &View, request: RequestId) -> Result<(), StatusError> {
         let Some(RememberedOutcome::Committed { results, .. }) = view.remembered_outcome(request) else {
             return Ok(());

@@ -173,11 +173,7 @@ fn default_accounts(pipeline: &Pipeline, request: &RequestContext, items: &[Item
 
 impl Pipeline {
     /// Applies all items or none. The caller has passed a read barrier.
-    pub async fn apply_atomically(&self, request: &RequestContext, items: &mut [Item]) -> Result<Outcome, StatusError> {
-        Ok(self.apply_release(request, items, None).await?.0)
-    }
-
-    /// As [`Pipeline::apply_atomically`], and records a revision of a release in the same transaction.
+    /// With an `intent`, it records a revision of a release in the same transaction.
     pub async fn apply_release(
         &self,
         request: &RequestContext,

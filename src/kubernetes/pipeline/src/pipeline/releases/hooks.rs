@@ -1,5 +1,4 @@
-//! The record of a revision's hooks. It has a table of its own, because earlier versions rewrite a revision
-//! without the fields that they do not know.
+//! The record of a revision's hooks. It has a table of its own.
 
 use barque_api::failure_output::FailureOutput;
 use barque_api::hooks::{Hooks, Outcome, Run, name};

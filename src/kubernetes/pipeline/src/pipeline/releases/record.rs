@@ -198,11 +198,6 @@ impl Release {
         REVISIONS.key(&self.record_name())
     }
 
-    /// Where its contents are stored.
-    pub fn contents_key(&self) -> Key {
-        CHANGES.key(&self.record_name())
-    }
-
     /// Padded, so that the store lists revisions in order.
     pub(super) fn record_name(&self) -> String {
         format!("{}.{}.{:010}", self.namespace_uid, self.name, self.revision)

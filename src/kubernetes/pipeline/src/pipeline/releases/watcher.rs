@@ -1,5 +1,5 @@
-//! Whether anybody watches releases. A leader of an earlier version has no such controller, and a
-//! newer one may have it switched off, so the controller records the term in which it runs.
+//! Whether anybody watches releases. The leader may have that controller switched off, so the controller records the
+//! term in which it runs.
 
 use std::time::Duration;
 
@@ -12,8 +12,7 @@ use tokio::time::timeout;
 use crate::pipeline::Pipeline;
 
 /// What to tell people while [`is_watched`] is false.
-pub const UNWATCHED: &str =
-    "the leader does not watch releases: upgrade all masters, and do not switch off the controller `releases`";
+pub const UNWATCHED: &str = "the leader does not watch releases: do not switch off the controller `releases`";
 
 /// How long a new leader may take to start the controller.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

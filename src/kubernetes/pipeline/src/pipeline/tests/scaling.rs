@@ -43,7 +43,7 @@ async fn conflicts_atomically(cluster: &Cluster, replicas: Option<u32>) -> bool 
     let addresses = atomic::resolve(&documents, "default", &cluster.pipeline.registry(), &snapshot);
     let mut items: Vec<Item> =
         documents.into_iter().zip(addresses).map(|(document, at)| Item::new(&request, document, at)).collect();
-    cluster.pipeline.apply_atomically(&request, &mut items).await.expect("planned");
+    cluster.pipeline.apply_release(&request, &mut items, None).await.expect("planned");
     items[0].error().is_some_and(|error| error.has_cause("FieldManagerConflict"))
 }
 

@@ -35,8 +35,7 @@ impl Scene {
     }
 
     fn forecast(mut self, namespace: &str, name: &str, is_served: bool, taken: Vec<TakenPort>) -> Self {
-        let mut forecast = Forecast::default();
-        (forecast.is_served, forecast.taken) = (is_served, taken);
+        let forecast = Forecast { is_served, taken, ..Forecast::default() };
         self.forecasts.insert(ObjectName::new(namespace, name), forecast);
         self
     }
@@ -62,10 +61,14 @@ impl Scene {
 }
 
 fn port_80_of(namespace: &str, name: &str) -> TakenPort {
-    let mut port = TakenPort::default();
-    (port.number, port.protocol, port.alternative) = (80, "TCP".to_owned(), Some(8080));
-    (port.user, port.holder) = (format!("Service {namespace}/{name}"), Some(Key::new(SERVICES, namespace, name)));
-    port
+    TakenPort {
+        number: 80,
+        protocol: "TCP".to_owned(),
+        user: format!("Service {namespace}/{name}"),
+        holder: Some(Key::new(SERVICES, namespace, name)),
+        is_temporary: false,
+        alternative: Some(8080),
+    }
 }
 
 #[test]
