@@ -7,6 +7,7 @@ pub mod epoch;
 pub mod options;
 pub mod tls;
 pub mod vault;
+pub mod version;
 
 /// The newest level that this version reads. `barque_raft::features` has the table of levels.
 pub const FEATURE_LEVEL: u32 = 4;

@@ -8,6 +8,7 @@ use barque_raft_model::envelope::EnvelopeError;
 use barque_store::codec::CodecError;
 
 use crate::features::TooNew;
+use crate::old_peer::OldPeer;
 
 /// What RocksDB reports about files that have passed their checksums.
 const ROCKSDB_FORMAT_ERRORS: &[&str] = &[
@@ -65,8 +66,20 @@ pub enum OpenError {
         #[source]
         source: EnvelopeError,
     },
-    /// A file operation failed, or intact data cannot be decoded: see [`Self::is_unknown_format`].
-    #[error("{}", io_message(action, path, source))]
+    /// Data is intact, but not in a format that this version reads. All masters are likely to find the same,
+    /// so none may discard its copy.
+    #[error("cannot decode {what} in {} (the data was kept: start the version that wrote it)", path.display())]
+    Undecodable {
+        /// Which value.
+        what: String,
+        /// Where.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// A file operation failed.
+    #[error("cannot {action} {}", path.display())]
     Io {
         /// What was attempted.
         action: &'static str,
@@ -116,6 +129,12 @@ pub enum OpenError {
         #[source]
         source: TooNew,
     },
+    /// This machine is a copy of a master that runs elsewhere. The text says what to do.
+    #[error("{0}")]
+    Duplicate(String),
+    /// A running member is too old.
+    #[error(transparent)]
+    OldPeer(#[from] OldPeer),
     /// The options contradict themselves.
     #[error("the options are not valid: {0}")]
     Options(String),
@@ -125,32 +144,6 @@ pub enum OpenError {
     /// Raft did not start.
     #[error("raft did not start: {0}")]
     Raft(String),
-}
-
-/// Data is intact, but not in a format that this version reads. All masters are
-/// likely to find the same, so none may discard its copy. Carried in
-/// [`OpenError::Io`], because a new variant would break exhaustive matches.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", chain(&**cause))]
-struct Undecodable {
-    what: String,
-    cause: Box<dyn std::error::Error + Send + Sync>,
-}
-
-impl Undecodable {
-    fn within(error: &io::Error) -> Option<&Self> {
-        error.get_ref()?.downcast_ref()
-    }
-}
-
-fn io_message(action: &str, path: &Path, source: &io::Error) -> String {
-    let path = path.display();
-    match Undecodable::within(source) {
-        Some(Undecodable { what, .. }) => {
-            format!("cannot {action} {what} in {path} (the data was kept: start the version that wrote it)")
-        }
-        None => format!("cannot {action} {path}"),
-    }
 }
 
 impl OpenError {
@@ -167,8 +160,7 @@ impl OpenError {
         what: impl Into<String>,
         source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
     ) -> Self {
-        let inner = Undecodable { what: what.into(), cause: source.into() };
-        Self::io("decode", path, io::Error::new(io::ErrorKind::InvalidData, inner))
+        Self::Undecodable { what: what.into(), path: path.into(), source: source.into() }
     }
 
     /// For a record of no known kind. The checksum covers the key, so it tells
@@ -222,10 +214,7 @@ impl OpenError {
     /// Whether the data is intact, and needs another version to read it.
     #[must_use]
     pub fn is_unknown_format(&self) -> bool {
-        match self {
-            Self::Io { source, .. } => Undecodable::within(source).is_some(),
-            other => matches!(other, Self::Newer { .. }),
-        }
+        matches!(self, Self::Undecodable { .. } | Self::Newer { .. })
     }
 
     /// Whether the replica must be rebuilt.

@@ -46,7 +46,7 @@ pub enum StoreError {
         limit: usize,
     },
     /// The disk or the storage quota has no room for writes; reads and deletes go on.
-    /// They share a variant because earlier masters decode no other refusal: see
+    /// They share a variant because masters of 0.6.0 decode no other refusal: see
     /// [`StoreError::quota_refusal`].
     #[error("{}", no_room(.0))]
     DiskFull(String),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_admin::routes::{GetMachineReport, GetSupportSettings, ListSummaries};
-use barque_api::{Reason, StatusError};
+use barque_api::StatusError;
 use barque_apiserver::http::SharedRegistry;
 use barque_apiserver::{OwnAnswer, Router};
 use barque_master_core::nodes::NodeStreams;
@@ -18,7 +18,6 @@ use barque_store::{ObjectName, Store as _};
 use barque_support::summary::{Page, RESOURCES};
 use barque_support::{Collector, redact, rpc};
 use serde_json::{Value, json};
-use tonic::Code;
 
 use crate::upgrades::{CALL_TIMEOUT, admit_master, connect, find_member, refused, unreachable};
 
@@ -100,9 +99,6 @@ impl SupportPaths {
             }
             _ => return Err(StatusError::bad_request("machines are masters or nodes")),
         };
-        rpc::call(channel, since).await.map_err(|status| match status.code() {
-            Code::Unimplemented => StatusError::new(Reason::NotImplemented, "it is too old"),
-            _ => refused(&status),
-        })
+        rpc::call(channel, since).await.map_err(|status| refused(&status))
     }
 }

@@ -104,7 +104,7 @@ impl UpgradePaths {
             _ => None,
         };
         if let Some(ttl) = downtime {
-            // A command of 0.2.0 keeps no record, and is not stopped by that of a cancelled upgrade.
+            // The record of a cancelled upgrade stops no restart.
             let requested_at = self.operations.check(Kind::Upgrade).ok().flatten();
             let locked =
                 restart_lock::acquire(&self.store, &self.world, member.id, LOCK_PURPOSE, ttl, requested_at).await;

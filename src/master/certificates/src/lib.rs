@@ -3,5 +3,6 @@
 
 pub mod acme;
 pub mod kubeconfigs;
+mod migrate;
 pub mod renewals;
 pub mod signers;

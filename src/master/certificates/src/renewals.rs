@@ -219,7 +219,7 @@ mod tests {
         assert!(old_says.is_due(late));
     }
 
-    /// Keeps out older agents that renew without end at older masters.
+    /// Keeps out agents that renew without end at a master that cannot reissue it.
     #[test]
     fn an_outdated_certificate_is_not_due_but_a_signer_offers_to_reissue_it() {
         let directory = tempfile::tempdir().unwrap();

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_config::webhook::{WebhookError, kubeconfig};
 use barque_config::{AuthorizationConfig, OidcConfig, ReviewVersion, ServerConfig, ServiceAccountsConfig, Source};
 use barque_model::member::MemberRole;
 use barque_pipeline::auth::node::NodeAuthorizer;
@@ -31,6 +30,7 @@ use barque_store::{MasterId, Snapshot};
 use tracing::warn;
 
 use crate::policy_files;
+use crate::webhook::{WebhookError, kubeconfig};
 
 /// Why the configuration of access cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,6 @@ pub mod agent_address;
 pub mod announce;
 pub mod ceph;
 mod cgroup;
-mod compat;
 pub mod connections;
 pub mod error;
 pub mod fitness;
@@ -14,6 +13,7 @@ pub mod master_names;
 pub mod member_endpoint;
 mod memory;
 pub mod nodes;
+pub mod options;
 pub mod policy_files;
 pub mod readiness;
 pub mod records;
@@ -22,6 +22,7 @@ pub mod restart_lock;
 pub mod sessions;
 pub mod threads;
 pub mod vip;
+pub mod webhook;
 
 /// What Events about leadership and the API refer to: a name like those of Kubernetes' own components.
 pub const LEADER_LEASE: &str = "barque-leader";

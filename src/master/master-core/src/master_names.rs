@@ -102,7 +102,7 @@ impl MasterNames {
         let (loopback, service): (Vec<String>, Vec<String>) =
             shared.partition(|name| LOOPBACK_NAMES.contains(&name.as_str()));
         let hosts = hosts.iter().chain(&loopback).map(|name| canonical(name));
-        // Older masters verify an agent by its IP address, which it may share with a master.
+        // Below that level an agent may be verified by its IP address, which it may share with a master.
         let hosts = hosts.filter(|name| level >= LEVEL || name.parse::<IpAddr>().is_err());
         Self { service: service.iter().map(|name| canonical(name)).collect(), hosts: hosts.collect() }
     }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use barque_kubelet_formats::procfs::memory_bytes;
 use barque_mounts::Mount;
 use barque_raft::Bounds;
+use procfs::{Current as _, Meminfo};
 
 /// Taken by the program, watch history, caches, buffers and requests, however small the state.
 const BASE_BYTES: u64 = 320 << 20;
@@ -35,13 +35,14 @@ pub fn bounds(memory: u64) -> Bounds {
 /// The machine's memory in bytes, or the lowest limit of this process's cgroup and its ancestors.
 pub fn limit() -> Option<u64> {
     let mounts = barque_mounts::mount_table().unwrap_or_default();
-    limit_from(&mounts, |path| std::fs::read_to_string(path).unwrap_or_default())
+    let total = Meminfo::current().ok().map(|memory| memory.mem_total);
+    limit_from(total, &mounts, |path| std::fs::read_to_string(path).unwrap_or_default())
 }
 
-fn limit_from(mounts: &[Mount], read: impl Fn(&Path) -> String) -> Option<u64> {
+fn limit_from(total: Option<u64>, mounts: &[Mount], read: impl Fn(&Path) -> String) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"));
     let limits = mounts.iter().filter_map(|mount| cgroup_limit(mount, &groups, &read));
-    limits.chain(memory_bytes(&read(Path::new("/proc/meminfo")), "MemTotal")).min()
+    limits.chain(total).min()
 }
 
 /// The limit under one mount; format of `groups`: cgroups(7).
@@ -57,8 +58,8 @@ mod tests {
     use super::*;
 
     fn limit_with(mount: &str, groups: &str, files: &[(&str, &str)]) -> Option<u64> {
-        let proc = [("/proc/meminfo", "MemTotal:  8 kB\n"), ("/proc/self/cgroup", groups)];
-        limit_from(&barque_mounts::parse_mount_table(mount.as_bytes()), |path| {
+        let proc = [("/proc/self/cgroup", groups)];
+        limit_from(Some(8192), &barque_mounts::parse_mount_table(mount.as_bytes()), |path| {
             let file = proc.iter().chain(files).find(|(name, _)| Path::new(name) == path);
             file.map_or("", |(_, text)| *text).to_owned()
         })

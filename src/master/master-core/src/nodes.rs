@@ -29,7 +29,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyExt as _, Limited};
 use hyper_util::rt::TokioIo;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
@@ -83,7 +83,7 @@ impl NodeStreams {
     }
 
     /// Calls a node's agent, and asks whether it can call the master at `address`. `None` if the agent responds
-    /// but does not tell: it is too old, or knows no such master.
+    /// but does not tell: it knows no such master.
     pub async fn probe(&self, node: &str, address: &str) -> Result<Option<bool>, StatusError> {
         let mut agent = ProbesClient::new(self.channel(node).await?);
         match agent.probe(ProbeRequest { address: address.to_owned() }).await {
@@ -101,7 +101,6 @@ impl NodeStreams {
         let request = http::Request::get(path).body(tonic::body::Body::empty()).map_err(|error| failed(&error))?;
         let response = self.channel(node).await?.oneshot(request).await.map_err(|error| failed(&error))?;
         let status = response.status();
-        // Agents of 0.1.0 speak only gRPC.
         if status == http::StatusCode::NOT_FOUND || response.headers().contains_key("grpc-status") {
             return Ok(None);
         }
@@ -210,22 +209,32 @@ impl NodeStreams {
         request: PortRequest,
         input: mpsc::Receiver<bytes::Bytes>,
     ) -> Result<FromPort, StatusError> {
-        const WHAT: &str = "port forwarding";
-        let mut agent = self.agent(&node).await?;
         let start = PortStart {
-            node_name: node.clone(),
+            node_name: node,
             namespace: request.namespace,
             pod: request.pod,
             uid: request.uid,
             port: request.port.into(),
             pod_address: String::new(),
         };
+        self.relay("port forwarding", start, input).await
+    }
+
+    /// Connects to a Pod's port through its agent. `what` names the feature in errors.
+    async fn relay(
+        &self,
+        what: &'static str,
+        start: PortStart,
+        input: mpsc::Receiver<bytes::Bytes>,
+    ) -> Result<FromPort, StatusError> {
+        let node = start.node_name.clone();
+        let mut agent = self.agent(&node).await?;
         let first = PortInput { kind: Some(port_input::Kind::Start(start)) };
         let rest = ReceiverStream::new(input).map(|data| PortInput { kind: Some(port_input::Kind::Data(data)) });
         let messages = futures::stream::once(std::future::ready(first)).chain(rest);
-        let answer = agent.port_forward(messages).await.map_err(|status| refused(&node, WHAT, &status))?;
+        let answer = agent.port_forward(messages).await.map_err(|status| refused(&node, what, &status))?;
         let output = answer.into_inner();
-        Ok(output.map(move |chunk| chunk.map(|c| c.data).map_err(|status| refused(&node, WHAT, &status))).boxed())
+        Ok(output.map(move |chunk| chunk.map(|c| c.data).map_err(|status| refused(&node, what, &status))).boxed())
     }
 
     /// Connects over a stream that the agent has opened to this master.
@@ -333,61 +342,23 @@ impl NodeProxy for NodeStreams {
 
 #[async_trait]
 impl PodDialer for NodeStreams {
-    async fn dial(
-        &self,
-        to: &PodPort,
-        allow_loopback: bool,
-        input: mpsc::Receiver<bytes::Bytes>,
-    ) -> Result<FromPort, StatusError> {
-        const WHAT: &str = "connections to Pods";
+    async fn dial(&self, to: &PodPort, input: mpsc::Receiver<bytes::Bytes>) -> Result<FromPort, StatusError> {
         let PodPort { node, pod, address } = to.clone();
         let start = PortStart {
-            node_name: node.clone(),
-            namespace: pod.namespace.clone(),
-            pod: pod.name.clone(),
-            uid: pod.uid.clone(),
+            node_name: node,
+            namespace: pod.namespace,
+            pod: pod.name,
+            uid: pod.uid,
             port: 0,
             pod_address: address.to_string(),
         };
-        // The input is attached once the agent has accepted, so that a second attempt can still have it.
-        let (attach, attached) = oneshot::channel();
-        let response = self.agent(&node).await?.port_forward(port_messages(start, attached)).await;
-        match response {
-            Ok(output) => {
-                // If the stream has ended already, its output says why.
-                let _ = attach.send(input);
-                let output = output.into_inner();
-                Ok(output
-                    .map(move |chunk| chunk.map(|c| c.data).map_err(|status| refused(&node, WHAT, &status)))
-                    .boxed())
-            }
-            Err(status) if status.code() != Code::InvalidArgument => Err(refused(&node, WHAT, &status)),
-            // An agent that predates `pod_address` has refused port 0.
-            Err(_) if allow_loopback => {
-                let request =
-                    PortRequest { namespace: pod.namespace, pod: pod.name, uid: pod.uid, port: address.port() };
-                self.forward(node, request, input).await
-            }
-            Err(_) => {
-                let text = format!("the agent of node {node:?} is too old to relay proxy requests: upgrade it");
-                Err(StatusError::new(Reason::ServiceUnavailable, text))
-            }
-        }
+        self.relay("connections to Pods", start, input).await
     }
 }
 
 fn is_timeout(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
     causes.any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::TimedOut))
-}
-
-fn port_messages(
-    start: PortStart,
-    input: oneshot::Receiver<mpsc::Receiver<bytes::Bytes>>,
-) -> impl futures::Stream<Item = PortInput> + Send + 'static {
-    let data = input.map(futures::stream::iter).flatten_stream().flat_map(ReceiverStream::new);
-    let kinds = futures::stream::iter([port_input::Kind::Start(start)]).chain(data.map(port_input::Kind::Data));
-    kinds.map(|kind| PortInput { kind: Some(kind) })
 }
 
 /// Verifies an agent by subject: a node on a master's machine has no certificate for its address.

@@ -5,9 +5,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use barque_config::source::warn;
-use barque_config::{
-    CephConfig, ConfigError, MasterConfig, NotificationsConfig, ServerConfig, Source, scheduler, webhook,
-};
+use barque_config::{CephConfig, ConfigError, NotificationsConfig, ServerConfig, Source};
 use barque_input::Problem;
 use barque_notify::{Receivers, ReceiversError};
 use barque_pipeline::audit::{Policy, PolicyError};
@@ -19,7 +17,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::ceph::Ceph;
-pub use crate::compat::{check_extensions, receivers};
+use crate::webhook;
 
 /// Rejects a TLS file without the right PEM block. Later stages would not know its name.
 /// A file that cannot be opened is left to them.
@@ -91,14 +89,7 @@ pub fn read_receivers(options: &NotificationsConfig) -> Result<Receivers, Config
     })
 }
 
-/// As [`check`], for all files that a master's configuration names.
-pub fn check_all(config: &MasterConfig, dry_run: bool) -> Result<(), Problem> {
-    check(config, dry_run)?;
-    check_ceph(config.ceph.as_ref(), dry_run)?;
-    check_receivers(&config.notifications, dry_run)
-}
-
-pub(crate) fn check_ceph(config: Option<&CephConfig>, dry_run: bool) -> Result<(), Problem> {
+fn check_ceph(config: Option<&CephConfig>, dry_run: bool) -> Result<(), Problem> {
     if dry_run
         && let Some(ceph) = config
         && let Err(error) = std::fs::File::open(&ceph.key_file)
@@ -110,7 +101,7 @@ pub(crate) fn check_ceph(config: Option<&CephConfig>, dry_run: bool) -> Result<(
     Ok(())
 }
 
-pub(crate) fn check_receivers(options: &NotificationsConfig, dry_run: bool) -> Result<(), Problem> {
+fn check_receivers(options: &NotificationsConfig, dry_run: bool) -> Result<(), Problem> {
     for path in options.receivers_file.iter().chain(&options.ca_file) {
         if dry_run && let Err(error) = std::fs::File::open(path) {
             warn(path, format!("notifications was not checked: {error}"));
@@ -162,11 +153,30 @@ pub fn check(config: &ServerConfig, dry_run: bool) -> Result<(), Problem> {
         Ok(audit(&source(path)?).map(drop)?)
     })?;
     file("scheduler.configFile", config.scheduler.config_file.as_ref(), &|path| {
-        Ok(scheduler::parse(&source(path)?).map(drop)?)
+        Ok(barque_scheduler::config_file::parse(&source(path)?).map(drop)?)
     })?;
     file("storage.encryptionKeys", config.storage.encryption_keys.as_ref(), &|path| {
         Ok(KeyRing::parse(&files::read_text(path)?)
             .map(drop)
             .map_err(|error| format!("{}: {error}", path.display()))?)
-    })
+    })?;
+    check_ceph(config.volumes.ceph.as_ref(), dry_run)?;
+    check_receivers(&config.notifications, dry_run)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_missing_file_fails_all_but_a_dry_run() {
+        let ceph: CephConfig = from_value(json!({"monitors": "a", "pool": "p", "keyFile": "missing"})).unwrap();
+        let notifications: NotificationsConfig = from_value(json!({"receiversFile": "missing"})).unwrap();
+        for dry_run in [true, false] {
+            assert_eq!(check_ceph(Some(&ceph), dry_run).is_ok(), dry_run);
+            assert_eq!(check_receivers(&notifications, dry_run).is_ok(), dry_run);
+        }
+    }
 }

@@ -5,6 +5,7 @@
 
 mod incident;
 mod leader;
+mod migrate;
 mod mute;
 mod outages;
 mod quorum;

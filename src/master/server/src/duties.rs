@@ -6,11 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_apiserver::NodeProxy;
 use barque_certificates::signers::Signers;
-use barque_config::generations::Feature;
-use barque_config::{ConfigError, MasterConfig, ServerConfig, switched_off};
-use barque_controllers::balancer::{CleanupFinalizer, LoadBalancers};
-use barque_controllers::{IngressDuty, IngressFeatures, LiveMasters};
+use barque_config::{AutoscalingConfig, ConfigError, ServerConfig, switched_off};
+use barque_controllers::balancer::{self, CleanupFinalizer, LoadBalancers};
+use barque_controllers::{AutoscalerOptions, IngressDuty, LiveMasters};
 use barque_outbound::SharedIdentity;
+use barque_pipeline::admission::Reservations;
 use barque_pipeline::auth::token::service_account::ServiceAccountTokens;
 use barque_pipeline::pipeline::{ApiService, Pipeline, WriteChecks};
 use barque_pki::certificates::Certificates;
@@ -37,7 +37,7 @@ pub struct Heard {
 /// # Errors
 /// When the scheduler's configuration makes no sense.
 pub fn all(
-    config: &MasterConfig,
+    config: &ServerConfig,
     store: &RaftStore,
     pipeline: &Arc<Pipeline>,
     heard: Heard,
@@ -56,12 +56,12 @@ pub fn all(
     options.outside_metrics = Arc::new(AskedMetrics::new(Arc::clone(pipeline), front_proxy.clone()));
     options.outside_namespaces = Arc::new(AskedNamespaces::new(Arc::clone(pipeline), front_proxy.clone()));
     options.outside_owners = Arc::new(AskedOwners::new(Arc::clone(pipeline), front_proxy));
-    options.autoscaler = config.autoscaling.options();
+    options.autoscaler = autoscaler(&config.autoscaling);
     options.nfs.clone_from(&config.volumes.nfs);
     options.nodeipam = config.pod_networks.options(&config.services)?;
-    options.authority = Some(Arc::new(Signers::new(config.base.clone(), Arc::clone(pipeline))));
+    options.authority = Some(Arc::new(Signers::new(config.clone(), Arc::clone(pipeline))));
     options.nodes.monitor_grace = Duration::from_millis(config.timings.node_grace_ms);
-    options.nodes.replace_after = config.failover.replace_after(config.defaults);
+    options.nodes.replace_after = config.failover.replace_after();
     // An agent misses a silent leader after one and a half periods, and has to find the next one.
     options.nodes.takeover_nodes_per_second = SessionOptions::default().heartbeats_per_second as usize / 2;
     let tokens = Arc::clone(tokens);
@@ -70,11 +70,11 @@ pub fn all(
     }));
     options.nodes.has_fence_command = !config.fencing.command.is_empty();
     let fencing = crate::fencing::duty(config, store, options.nodes.clone(), Arc::clone(&options.liveness));
-    let mut duties = barque_controllers::duties_with_defaults(options, config.defaults);
+    let mut duties = barque_controllers::duties(options);
     // They begin in this order, each with a look at all that concerns it, and
     // Pods wait for this one.
-    let enforces = config.failover.enforces_read_write_once(config.defaults);
-    let scheduling = config.scheduler.options()?;
+    let enforces = config.failover.enforces_read_write_once();
+    let scheduling = barque_scheduler::config_file::options(config.scheduler.config_file.as_deref())?;
     let mut mover = Mover::new(Arc::clone(&scheduling.profiles));
     mover.rebalances = config.rebalances();
     mover.replaces_stuck_pods = config.replaces_stuck_pods();
@@ -88,19 +88,25 @@ pub fn all(
         service: ApiService { target_port: config.api.listen.port() },
     }));
     let serves = config.serves_load_balancers() && !switched_off(&config.duties)?.contains("service-lb-controller");
-    duties.push(Arc::new(CleanupFinalizer {
-        serves,
-        adds: serves && Feature::CleanupFinalizer.is_default_in(config.defaults),
-    }));
-    let features = IngressFeatures { defaults: config.defaults, acme: config.acme.directory_url().is_some() };
-    if let Some(addon) = config.ingress.addon(config.defaults) {
-        let duty = IngressDuty::new(addon, features).strict(config.traefik.is_strict());
-        duties.push(Arc::new(duty.guard_file(config.traefik.has_internal_guards())));
+    duties.push(Arc::new(CleanupFinalizer { serves }));
+    if let Some(addon) = config.ingress.addon() {
+        duties.push(Arc::new(IngressDuty::new(addon, config.acme.directory_url().is_some())));
     }
     duties.push(Arc::new(barque_releases::Releases::new(Arc::clone(pipeline), Some(nodes))));
     duties.extend(config.images.collects_garbage().then(barque_releases::replaced_jobs_duty));
     duties.push(barque_settings_rollout::undo::duty(store));
     Ok(duties)
+}
+
+fn autoscaler(config: &AutoscalingConfig) -> AutoscalerOptions {
+    let seconds = |seconds: u32| Duration::from_secs(seconds.into());
+    AutoscalerOptions {
+        period: seconds(config.period_seconds),
+        tolerance: config.tolerance,
+        cpu_initialization: seconds(config.cpu_initialization_seconds),
+        readiness_delay: seconds(config.readiness_delay_seconds),
+        downscale_stabilization: seconds(config.downscale_stabilization_seconds),
+    }
 }
 
 /// The controller of LoadBalancer Services.
@@ -109,48 +115,48 @@ pub fn load_balancers(
     store: RaftStore,
     liveness: Arc<MachineMonitor>,
 ) -> LoadBalancers<ServerConfig> {
-    let masters = Arc::new(move || {
-        let members = store.status().members.into_iter().map(|status| status.member);
-        members
-            .flat_map(|member| [member.address, member.url.trim_start_matches("https://").to_owned()])
-            .collect::<Vec<_>>()
-    });
+    let masters = Arc::new(move || master_addresses(&store));
     LoadBalancers { config: Arc::new(config.clone()), liveness, masters }
+}
+
+/// Where the members listen, as `host:port`.
+fn master_addresses(store: &RaftStore) -> Vec<String> {
+    let members = store.status().members.into_iter().map(|status| status.member);
+    members.flat_map(|member| [member.address, member.url.trim_start_matches("https://").to_owned()]).collect()
 }
 
 /// The checks of the controllers that run. What one would ignore or undo is no concern without it.
 pub fn write_checks(config: &ServerConfig) -> Result<WriteChecks, ConfigError> {
-    let (off, mut checks) = (switched_off(&config.duties)?, WriteChecks::default());
+    let off = switched_off(&config.duties)?;
+    let mut checks = WriteChecks { rollback: Some(barque_shipping::check_rollback), ..WriteChecks::default() };
     if config.serves_load_balancers() && !off.contains("service-lb-controller") {
-        checks.service = Some(barque_controllers::balancer::ignored_annotations);
+        checks.service = Some(balancer::ignored_annotations);
     }
-    if config.ingress.is_enabled(config.defaults) && !off.contains("ingress") {
+    if config.ingress.is_enabled() && !off.contains("ingress") {
         checks.edit = Some(barque_controllers::undone_edit);
+    }
+    // Without that controller, a drain would wait for copies that nothing makes.
+    if !off.contains("shipped-images") {
+        checks.departure = Some(barque_shipping::check_departure);
     }
     Ok(checks)
 }
 
 /// What no namespace may take: all that load balancers leave alone, and the cluster's names.
-pub fn reserved(
-    balancers: LoadBalancers<ServerConfig>,
-    below_wildcards: bool,
-    traefik_resources: bool,
-) -> impl Fn() -> Reserved + Send + Sync + 'static {
-    move || {
-        let (config, mut reserved) = (&balancers.config, Reserved::default());
-        let (ports, addresses) = balancers.own();
-        reserved.ports = ports
-            .into_iter()
-            .map(|((protocol, port), user)| ((protocol.to_string().to_uppercase(), port), user))
-            .collect();
-        reserved.addresses = addresses.into_iter().chain(config.vip).collect();
-        reserved.node_ports = config.services.node_ports().ok();
-        reserved.names.extend(config.publish.api_name.clone());
-        reserved.names.extend(config.publish.dns.as_ref().map(|dns| dns.zone.clone()));
-        reserved.below_wildcards = below_wildcards;
-        reserved.traefik_resources = traefik_resources;
-        reserved
-    }
+pub fn reserved(config: &ServerConfig, store: RaftStore) -> Reservations {
+    let config = config.clone();
+    Reservations::new(move || {
+        let (ports, addresses) = balancer::own(&config, &master_addresses(&store));
+        let ports =
+            ports.into_iter().map(|((protocol, port), user)| ((protocol.to_string().to_uppercase(), port), user));
+        let zone = config.publish.dns.as_ref().map(|dns| dns.zone.clone());
+        Reserved {
+            ports: ports.collect(),
+            addresses: addresses.into_iter().chain(config.vip).collect(),
+            node_ports: config.services.node_ports().ok(),
+            names: config.publish.api_name.clone().into_iter().chain(zone).collect(),
+        }
+    })
 }
 
 /// What every cluster has from its first moment: namespaces, the API's

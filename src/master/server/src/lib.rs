@@ -3,10 +3,10 @@
 
 mod aggregation;
 mod cluster_port;
-mod compat;
 mod duties;
 mod fencing;
 mod metrics;
+mod migrate;
 mod node_access;
 mod node_links;
 mod otlp;
@@ -18,5 +18,4 @@ mod usage;
 mod usage_history;
 mod witness;
 
-pub use compat::{run, run_extended, run_with_settings};
 pub use server::{runtime, start};

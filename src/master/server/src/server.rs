@@ -19,7 +19,7 @@ use barque_certificates::acme::challenges::ChallengePaths;
 use barque_certificates::kubeconfigs::Kubeconfigs;
 use barque_certificates::renewals::{CertificatesPage, Issuer, ReservedNames};
 use barque_cluster_backups::{self as backup, BackupPaths, Backups};
-use barque_config::{MasterConfig, ServerConfig, overrides, switched_off};
+use barque_config::{ServerConfig, overrides, switched_off};
 use barque_master_core::error::ServerError;
 use barque_master_core::fitness::Fitness;
 use barque_master_core::nodes::NodeStreams;
@@ -58,7 +58,7 @@ use crate::node_access::Reviewer;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
 use crate::usage_history::UsageRecorder;
-use crate::{cluster_port, duties, metrics, otlp, reload, witness};
+use crate::{cluster_port, duties, metrics, migrate, otlp, reload, witness};
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
 /// admission may delay a heartbeat. A second one applies while the first talks, but
@@ -109,33 +109,24 @@ pub fn runtime() -> std::io::Result<Runtime> {
 ///
 /// # Errors
 /// See [`ServerError`].
-pub async fn start(config: MasterConfig, reload: Reload) -> Result<(), ServerError> {
-    // A directory that the user has chosen and made may hold others' files too.
-    let is_ours = config.data_dir.ends_with("barque") || !config.data_dir.exists();
+pub async fn start(config: ServerConfig, reload: Reload) -> Result<(), ServerError> {
     let _held = PidFile::take(&config.data_dir)?;
-    if is_ours && let Err(error) = close_to_others(&config.data_dir) {
-        tracing::warn!(%error, directory = %config.data_dir.display(), "other users may be able to read the store");
+    if let Err(error) = migrate::close_to_others(&config.data_dir) {
+        warn!(%error, directory = %config.data_dir.display(), "other users may be able to read the store");
     }
     let settings = Arc::new(Active::open(config, reload));
     let result = run_master_boxed(&settings).await;
     settings.end(result)
 }
 
-/// RocksDB's files have the modes that the umask leaves.
-fn close_to_others(directory: &std::path::Path) -> std::io::Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    let mode = std::fs::metadata(directory)?.permissions().mode();
-    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(mode & !0o007))
-}
-
 /// Behind a trait object, the master and its gRPC services are compiled in this crate, which is optimized
 /// for speed, and not in the one that awaits [`start`].
 #[inline(never)]
 fn run_master_boxed(settings: &Arc<Active>) -> BoxFuture<'_, Result<(), ServerError>> {
-    Box::pin(run_master(settings.master.clone(), settings))
+    Box::pin(run_master(settings.config.clone(), settings))
 }
 
-async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), ServerError> {
+async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), ServerError> {
     // Whoever wants a restart ends this master as a signal does.
     let restart = CancellationToken::new();
     let token = restart.child_token();
@@ -145,9 +136,9 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     master_names::ensure_in_certificate(&config, &World::system())?;
     barque_master_core::policy_files::check_pem(&config)?;
     let receivers = barque_master_core::policy_files::read_receivers(&config.notifications)?;
-    let ceph = barque_master_core::ceph::Ceph::open(config.ceph.as_ref())?;
+    let ceph = barque_master_core::ceph::Ceph::open(config.volumes.ceph.as_ref())?;
     let previous_run = PreviousRun::read(&config.data_dir);
-    let certificates = Certificates::read(&config.tls, tls::front_proxy(&config.base)?)?;
+    let certificates = Certificates::read(&config.tls, tls::front_proxy(&config)?)?;
     check_certificate(&config, &certificates.current().certificate)?;
     let authority = certificates.current().authority.clone();
     let peer_tls = certificates.peers();
@@ -176,25 +167,23 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let replicated: Arc<dyn Store> = Arc::new(gate);
     let registry = Arc::new(barque_api::kinds::builtin().with(barque_api::kinds::measured()));
     let pipeline =
-        Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config)?));
-    pipeline.set_kubernetes_identities(config.identities.kubernetes == Some(true));
+        Arc::new(Pipeline::new(Arc::clone(&replicated), registry, world.clone(), pipeline_options(&config, &store)?));
     let callbacks = barque_sessions::CallbackService::new(Arc::clone(store.view()));
     let node_streams = Arc::new(NodeStreams::new(Arc::clone(&replicated), certificates.clone(), callbacks.clone()));
     pipeline.outbound().reach_pods(node_streams.clone(), config.pod_networks.routed_ranges());
-    let shipping = Shipping::new(store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
-    shipping.configure(&config);
+    let shipping = Shipping::new(&config, store.clone(), Arc::clone(&pipeline), Arc::clone(&node_streams));
     let client: Arc<dyn Client> = Arc::new(PipelineClient::new(Arc::clone(&pipeline)));
 
     let node_grace = Duration::from_millis(config.timings.node_grace_ms);
     let mut network = config.pod_networks.settings(&config.services)?;
-    network.failover = config.failover.for_nodes(config.defaults);
+    network.failover = config.failover.for_nodes();
     network.wireguard = config.wireguard.for_nodes();
     // A route that somebody added to the machine must not keep a master from restarting.
     if let Err(error) = config.pod_networks.check_this_machine().await {
         warn!(%error, "pod network check failed");
     }
     let agents = sessions::start(&store, &client, node_grace, network, &world, &token);
-    if config.failover.enforces_read_write_once(config.defaults) {
+    if config.failover.enforces_read_write_once() {
         agents.enforce_read_write_once();
     }
     if config.ports.serves_all_addresses() {
@@ -206,9 +195,8 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let reviewer = Reviewer::new(Arc::clone(&pipeline));
     let routes = Routes::new(store.peer_service()).add_service(agents.service()).add_service(reviewer.service());
     let routes = routes.add_service(upgrades::service(&upgrader, &store)).add_service(callbacks.server());
-    let (copies, verifier) = (Copies::new(Arc::clone(&shipping), config.images), Arc::clone(&reviewer));
+    let (copies, verifier) = (Copies::new(Arc::clone(&shipping)), Arc::clone(&reviewer));
     let routes = copies.serve(routes, move |certificate, node| verifier.is_agent_of(certificate, node));
-    pipeline.check_rollbacks_with(barque_shipping::check_rollback);
     let collector = Collector::new(Role::Master, config.document());
     let routes = routes.add_service(support::service(&collector, &store));
     let machines = barque_sessions::MachineMonitor::new(agents.liveness());
@@ -245,7 +233,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
         let members = group.serving_members().into_iter();
         members.filter(|member| member.connected).map(|member| member.member.name).collect()
     });
-    let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config.base)?);
+    let front_proxy = SharedIdentity::new(certificates::front_proxy_identity(&config)?);
     tokio::spawn(token.clone().run_until_cancelled_owned(Arc::clone(&machines).run(Arc::clone(store.view()))));
     let heard = duties::Heard { liveness: machines.clone(), usage: agents.usage(), live_masters: live };
     let mut all = duties::all(
@@ -264,32 +252,25 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     all.push(volume_backups.duty());
     all.push(barque_ceph_volumes::duty(ceph.clone()));
     all.push(shipping.duty());
-    // Without that controller, a drain would wait for copies that nothing makes.
-    if !switched_off(&config.duties)?.contains("shipped-images") {
-        pipeline.check_departures_with(barque_shipping::check_departure);
-    }
     all.push(Arc::new(barque_publish::Publisher::new(&config, store.clone(), machines.clone())));
     let balancers = duties::load_balancers(&config, store.clone(), machines);
-    pipeline.set_strict_releases(config.releases.strict == Some(true));
-    pipeline.reserve(duties::reserved(balancers.clone(), config.wildcards_own_names(), config.traefik.is_strict()));
     if !switched_off(&config.duties)?.contains("service-lb-controller") {
         pipeline.forecast_with(balancers.forecaster());
     }
-    pipeline.check_writes_with(duties::write_checks(&config)?);
     all.push(Arc::new(balancers));
     all.push(Arc::new(Aggregation::new(&config, &pipeline, &certificates, front_proxy.clone())?));
     let off = switched_off(&config.duties)?;
     let bootstraps = !off.contains("bootstrap");
 
     tokio::spawn(announce::run(Arc::clone(&pipeline), announce::identity(&config), token.clone()));
-    tokio::spawn(master_names::keep_published(store.clone(), config.base.clone(), World::system(), token.clone()));
-    let backups = Backups::for_master(store.clone(), &config, World::system());
+    tokio::spawn(master_names::keep_published(store.clone(), config.clone(), World::system(), token.clone()));
+    let backups = Backups::new(store.clone(), &config, World::system());
     tokio::spawn(token.clone().run_until_cancelled_owned(backup::run(Arc::clone(&backups))));
 
     // Clients.
     let (identity, tokens) = (access.identity, access.tokens);
     let structured = reload::Structured {
-        config: config.base.clone(),
+        config: config.clone(),
         pipeline: Arc::clone(&pipeline),
         identity: Arc::clone(&identity),
         group: store.clone(),
@@ -306,12 +287,12 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let is_member = Box::new(move |id| group.status().members.iter().any(|member| member.member.id == id));
     agents.renew_certificates_by(Arc::new(Issuer::new(
         certificates.clone(),
-        config.base.clone(),
+        config.clone(),
         is_member,
         reserved,
         World::system(),
     )));
-    tokio::spawn(reload::tokens(config.base.clone(), Arc::clone(&identity), token.clone()));
+    tokio::spawn(reload::tokens(config.clone(), Arc::clone(&identity), token.clone()));
     let metrics = SharedRegistry::default();
     metrics::register(&metrics, &config, &store, agents.metrics(), &World::system());
     let readiness = Readiness::new(Arc::clone(&replicated), bootstraps, readiness::PATIENCE);
@@ -321,7 +302,8 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let vip = config
         .vip
         .map(|ip| VirtualIp::start(ip, &api_listener, store.clone(), fitness.clone(), World::system(), &for_agents));
-    let reconciler = Reconciler::new(Arc::clone(settings), store.clone(), fitness.clone(), World::system());
+    let reconciler =
+        Reconciler::new(Arc::clone(settings), store.clone(), fitness.clone(), Arc::clone(&upgrader), World::system());
     let group = store.clone();
     let built_api = Arc::new(std::sync::OnceLock::new());
     let mut router = Router::new(Arc::clone(&pipeline), move |user| is_master(&group, user));
@@ -335,7 +317,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
         Arc::clone(&pipeline),
         Arc::clone(&backups),
         World::system(),
-        config.base.clone(),
+        config.clone(),
         certificates.clone(),
         agents.clone(),
         Arc::clone(&node_streams),
@@ -365,7 +347,7 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     BackupPaths::new(backups, Arc::clone(&pipeline)).register(&mut router);
     router.route(&Arc::new(LeadershipPage::new(store.clone(), readiness)), LeadershipPage::report);
     router.route(
-        &Arc::new(CertificatesPage::new(config.base.clone(), agents.clone(), World::system())),
+        &Arc::new(CertificatesPage::new(config.clone(), agents.clone(), World::system())),
         CertificatesPage::report,
     );
     let upgrade_paths = UpgradePaths {
@@ -409,11 +391,11 @@ async fn run_master(config: MasterConfig, settings: &Arc<Active>) -> Result<(), 
     let kubeconfigs = Kubeconfigs {
         store: store.clone(),
         certificates: certificates.clone(),
-        config: config.base.clone(),
+        config: config.clone(),
         world: World::system(),
     };
     tokio::spawn(token.clone().run_until_cancelled_owned(kubeconfigs.run()));
-    tokio::spawn(certificates::keep(certificates, front_proxy, config.base.clone(), World::system(), token.clone()));
+    tokio::spawn(certificates::keep(certificates, front_proxy, config.clone(), World::system(), token.clone()));
     info!(name = config.name, id = config.id, api = %config.api.listen, cluster = %config.cluster.listen, "master started");
 
     let result = tokio::select! {
@@ -477,11 +459,10 @@ fn listen(address: SocketAddr) -> Result<TcpListener, ServerError> {
     listening.map_err(|source| ServerError::Listen { address, source })
 }
 
-fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerError> {
+fn pipeline_options(config: &ServerConfig, store: &RaftStore) -> Result<PipelineOptions, ServerError> {
     let ports = config.services.node_ports()?;
     let (service_cidr, second_service_cidr) = config.services.blocks()?;
-    let mut admission = config.admission.options(access::signing_key(config).is_some())?;
-    admission.enable.extend(config.isolates_namespaces().then(|| barque_teams::PLUGIN.to_owned()));
+    let admission = barque_master_core::options::admission(&config.admission, access::signing_key(config).is_some())?;
     Ok(PipelineOptions {
         write_timeout: Duration::from_millis(config.timings.request_timeout_ms),
         read_timeout: Duration::from_millis(config.timings.request_timeout_ms),
@@ -489,11 +470,14 @@ fn pipeline_options(config: &ServerConfig) -> Result<PipelineOptions, ServerErro
         second_service_cidr,
         node_ports: ports,
         admission,
+        reserved: duties::reserved(config, store.clone()),
+        checks: duties::write_checks(config)?,
+        has_balancer: !switched_off(&config.duties)?.contains("service-lb-controller"),
         ..PipelineOptions::default()
     })
 }
 
-fn api_options(config: &MasterConfig) -> ServerOptions {
+fn api_options(config: &ServerConfig) -> ServerOptions {
     ServerOptions {
         drain_timeout: Duration::from_millis(config.connections.drain_timeout_ms),
         goaway_chance: config.connections.goaway_chance,

@@ -116,7 +116,6 @@ fn summary(measured: &NodeUsage, snapshot: &Snapshot) -> Option<Value> {
     let time = measured_at(measured)?;
     let with_figures = |mut of: Value, cpu_nanocores: u64, cpu_total_nanos: Option<u64>, memory_bytes: u64| {
         of["cpu"] = json!({"time": time, "usageNanoCores": cpu_nanocores});
-        // Agents of earlier versions do not tell it.
         if let Some(total) = cpu_total_nanos {
             of["cpu"]["usageCoreNanoSeconds"] = json!(total);
         }

@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use barque_admin::reissue::{self, Signer};
 use barque_admin_server::{support, upgrades};
-use barque_config::{MasterConfig, ServerConfig};
+use barque_config::ServerConfig;
 use barque_master_core::error::ServerError;
 use barque_master_core::{replica, sessions};
 use barque_node_client::masters::Masters;
-use barque_node_client::options::Tls;
 use barque_node_client::prompt::Prompt;
-use barque_node_client::renewal;
+use barque_node_client::{Tls, renewal};
 use barque_pki::CertificatePaths;
 use barque_pki::certificates::{self, Certificates};
 use barque_process::errors;
@@ -46,7 +45,7 @@ pub async fn run(
 ) -> Result<(), ServerError> {
     let router = cluster_port::server(cluster_port::KEEP_ALIVE).add_service(store.peer_service());
     let router = router.add_service(upgrades::service(&upgrader, &store));
-    let collector = Collector::new(Role::Witness, MasterConfig::from(config.clone()).document());
+    let collector = Collector::new(Role::Witness, config.document());
     let router = router.add_service(support::service(&collector, &store));
     let (prompt, group) = (Prompt::default(), store.clone());
     let router = router.add_service(prompt.service(move |request| upgrades::admit_master(&group, request)));

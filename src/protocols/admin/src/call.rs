@@ -84,7 +84,7 @@ impl CallError {
         let is_too_old = match code {
             // The router of every release sends empty details. A handler sends none, or some.
             404 => status["details"] == json!({}),
-            400 => barque_api::legacy::is_unknown_input(&message),
+            400 => barque_api::previous_release::is_unknown_input(&status),
             _ => false,
         };
         if is_declared && is_too_old {

@@ -65,12 +65,8 @@ fn line(master: &str, certificate: &Value, now: Timestamp) -> Option<Overdue> {
     Some(Overdue { line: format!("{subject} {when}: {remedy}"), subject, is_valid })
 }
 
-/// A line for each certificate that expires soon, from the masters' responses to `/certificates`.
-pub fn overdue(reports: &[Value], now: Timestamp) -> Vec<String> {
-    overdue_certificates(reports, now).into_iter().map(|it| it.line).collect()
-}
-
-/// The certificates of [`overdue`]. If there are many, the last entry stands for the others.
+/// The certificates that expire soon, from the masters' responses to `/certificates`. If there are many, the last
+/// entry stands for the others.
 pub fn overdue_certificates(reports: &[Value], now: Timestamp) -> Vec<Overdue> {
     let mut found = BTreeSet::new();
     for report in reports {
@@ -165,7 +161,8 @@ mod tests {
             json!({"answeredBy": "m2", "certificates": [own("authority", long), own("kubeconfig", long)],
                    "agents": [agent("renewed", late, 10)]}),
         ];
-        let found = overdue(&reports, "2030-01-01T00:00:00Z".parse().unwrap());
+        let found = overdue_certificates(&reports, "2030-01-01T00:00:00Z".parse().unwrap());
+        let found: Vec<String> = found.into_iter().map(|overdue| overdue.line).collect();
         let named: Vec<&str> = found.iter().map(|line| line.split_once(" expires in 10 days").unwrap().0).collect();
         assert_eq!(named, ["/p on m2", "the CA s", "the certificate of late"]);
     }

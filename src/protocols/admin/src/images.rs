@@ -73,7 +73,7 @@ impl ShippedImage {
 
 /// What the client must send.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Upload {
     /// The node that takes the files. Empty in a dry run.
     pub node: String,
@@ -81,6 +81,9 @@ pub struct Upload {
     pub missing: Vec<Position>,
     /// For the user.
     pub warnings: Vec<String>,
+    /// The one of `warnings` that says that some nodes have another architecture. A master of 0.6.0 does not set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub architecture_warning: Option<String>,
 }
 
 /// How much of a file a node has.

@@ -63,6 +63,9 @@ pub struct Admitted {
     /// The settings that live in the cluster, if it has any; not for witnesses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<serde_json::Value>,
+    /// Whether the admitting master has `upgrades.enabled`. Masters of 0.6.0 do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrades_enabled: Option<bool>,
 }
 
 /// The network settings that all masters must share.

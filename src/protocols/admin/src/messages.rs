@@ -160,6 +160,9 @@ pub struct NewMember {
     pub role: MemberRole,
 }
 
+/// The reason of the cause with which a master refuses a membership change that `force` overrides.
+pub const FORCIBLE_CAUSE: &str = "Forcible";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ChangedMember {
     pub id: u64,

@@ -6,7 +6,7 @@ pub mod fingerprint;
 mod release_tests;
 
 /// Metadata of a response to `Sessions.Renew`: the caller's certificate fails strict verification, and this
-/// master can reissue it. `due` cannot say that: older agents would renew at an older master, again and again.
+/// master can reissue it. Such a certificate need not be `due`.
 pub const OUTDATED_CERTIFICATE: &str = "barque-outdated-certificate";
 
 /// Package `barque.v1`.

@@ -72,6 +72,11 @@ impl Upgrader {
         self.writable_level
     }
 
+    /// Whether this process runs a staged binary that an older, installed one could still replace. It may hash a file.
+    pub fn may_roll_back(&self) -> bool {
+        self.runs_staged() && !matches!(self.trial(), Ok(None))
+    }
+
     /// Call once the service has started. `check` says why it is not healthy.
     pub fn serving(&self, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         // A second check would be ignored, and no caller has one.

@@ -123,12 +123,6 @@ fn last_heartbeat(inner: &Inner, active: &Active, session: &Handle) -> Option<(P
     Some(*session.last_heartbeat.lock()).filter(|(_, heard)| heard.elapsed() < period * MISSED_HEARTBEATS)
 }
 
-/// Whether a node has a live agent that is newer than 0.2.0. A copy from before its upgrade must not displace it.
-pub fn has_newer_agent(inner: &Inner, active: &Active, node: &str) -> bool {
-    let last = active.session_of(node).and_then(|session| last_heartbeat(inner, active, &session));
-    last.is_some_and(|(process, _)| process.id != 0)
-}
-
 async fn facts(inner: &Inner, active: &Active, node: &str, machine: &MachineIdentity) -> Facts {
     let (snapshot, epoch) = (active.context.store.view().snapshot(), active.term().epoch());
     let Some(record) = snapshot.find(NODES, "", node).cloned() else { return Facts::default() };

@@ -27,17 +27,15 @@ use tonic::{Status, Streaming};
 use tracing::{Instrument as _, Span, debug, error_span, field, info, warn};
 
 use crate::active::{Active, Handle, NODES};
-use crate::deleted_node;
 use crate::duplicates::{self, Denial};
 use crate::identity::Identity;
 use crate::machine_claims::Process;
 use crate::metrics::count;
-use crate::node;
 use crate::reports::{refresh_node, take_batch, take_node_status};
 use crate::revocation::Peer;
 use crate::sent::Sent;
 use crate::server::Inner;
-use crate::settling;
+use crate::{deleted_node, node, settling};
 
 /// The way to the agent. Boxed, as batches are on theirs: a channel has room for
 /// 32 from the start, which would be kilobytes for each node.
@@ -136,9 +134,6 @@ async fn converse(
     settling::mark_if_new(&active, &hello, &mut agent);
     let process = Process { id: hello.process, heartbeat: hello.last_heartbeat };
     let entry = match MachineIdentity::of(&agent) {
-        Ok(None) if process.id == 0 && duplicates::has_newer_agent(inner, &active, &hello.node_name) => {
-            return contested();
-        }
         Ok(None) => None,
         Ok(Some(machine)) => match duplicates::admit(inner, &active, &hello.node_name, &machine, process).await {
             Ok(entry) => Some(entry),
@@ -345,8 +340,7 @@ impl Session {
     fn follow_process(&self, sequence: u64, settled: Option<Settled>) {
         let mut last = self.handle.last_heartbeat.lock();
         *last = (Process { heartbeat: sequence, ..last.0 }, Instant::now());
-        // An agent of 0.2.0 or earlier never says so.
-        let Some(settled) = settled.or_else(|| (last.0.id == 0).then(Settled::default)) else { return };
+        let Some(settled) = settled else { return };
         let mut known = self.handle.settled.lock();
         if known.is_none() {
             *known = Some(Arc::new(settled));

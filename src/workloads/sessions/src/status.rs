@@ -80,7 +80,7 @@ fn kind(condition: &Value) -> &str {
     condition.get("type").and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Older agents also send their copies of others' conditions, which may be stale.
+/// All other conditions belong to controllers.
 fn agent_may_write(condition: &Value) -> bool {
     match kind(condition) {
         "DisruptionTarget" => condition["reason"] == "TerminationByKubelet",
@@ -127,8 +127,9 @@ fn conditions(stored: Option<&Value>, reported: Option<Value>) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn map(value: Value) -> Map<String, Value> {
         value.as_object().unwrap().clone()

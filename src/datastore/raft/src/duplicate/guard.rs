@@ -59,7 +59,7 @@ impl Guard {
 }
 
 /// Whether a caller is another process than the one that is connected as the same member.
-/// Commands and earlier versions have no instance id.
+/// Commands have no instance id.
 fn is_second(caller: Option<Instance>, connected: Option<Instance>) -> bool {
     caller.zip(connected).is_some_and(|(caller, connected)| caller != connected)
 }
@@ -173,7 +173,7 @@ mod tests {
         assert!(is_second(other, first));
         assert!(!is_second(first, first));
         assert!(!is_second(other, None), "a restart ends the connection");
-        assert!(!is_second(None, first), "a command, or an earlier version");
+        assert!(!is_second(None, first), "a command");
     }
 
     #[test]

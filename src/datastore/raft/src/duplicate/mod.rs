@@ -56,11 +56,11 @@ pub fn is_marked(data_dir: &Path) -> bool {
 pub async fn check(options: &Options) -> Result<(), OpenError> {
     if let Some(duplicate) = read_mark(&options.data_dir)? {
         probe::report(options, &duplicate).await;
-        return Err(OpenError::Raft(explain(options, &duplicate)));
+        return Err(OpenError::Duplicate(explain(options, &duplicate)));
     }
     let stored = Stored::load(&options.data_dir).await;
     match probe::find_original(options, &stored).await {
-        Some(original) => Err(OpenError::Raft(step_down(options, original).await)),
+        Some(original) => Err(OpenError::Duplicate(step_down(options, original).await)),
         None => Ok(()),
     }
 }

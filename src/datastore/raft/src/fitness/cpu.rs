@@ -16,7 +16,7 @@ const STARVED: Duration = Duration::from_secs(3);
 /// What a leader knows of a voter's CPU time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CpuTime {
-    /// Versions up to 0.4.0 do not report it.
+    /// It has not described itself yet.
     Unknown,
     Enough,
     /// The cause may be the work of leading, or a load that all masters share.

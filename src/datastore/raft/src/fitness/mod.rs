@@ -30,19 +30,14 @@ use crate::store::describe::Description;
 use crate::store::relayed::Report;
 use crate::store::status::MemberStatus;
 
-/// The header of a description that holds the verdict. Versions up to 0.3.0 send none.
+/// The header of a description that holds the verdict.
 const HEADER: &str = "barque-unfit";
 /// Between two requests for the members' synced indexes.
 const SYNC_POLL: Duration = Duration::from_millis(50);
 
-/// A peer's verdict. For a version that sends none, it follows from the description, and from
-/// the time for which the peer has synced none of the committed entries that it lacks.
-pub(crate) fn of_peer(headers: &MetadataMap, description: &Description, unsynced_for: Duration) -> Option<Unfit> {
-    if let Some(header) = headers.get(HEADER) {
-        return Unfit::from_json(header.as_bytes());
-    }
-    let defect = lacks_data(description.stage).or(description.leader.is_none().then_some(Unfit::OutOfSync));
-    defect.or((unsynced_for > MAX_WRITE).then_some(Unfit::DiskStalled))
+/// A peer's verdict, from the headers of its description.
+pub(crate) fn of_peer(headers: &MetadataMap) -> Option<Unfit> {
+    Unfit::from_json(headers.get(HEADER)?.as_bytes())
 }
 
 fn lacks_data(stage: Stage) -> Option<Unfit> {

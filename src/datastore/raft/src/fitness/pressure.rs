@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tonic::metadata::MetadataMap;
 
-/// Versions up to 0.4.0 send none.
 const HEADER: &str = "barque-pressure";
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]

@@ -124,15 +124,11 @@ fn heartbeats_do_not_excuse_reads_that_keep_failing() {
 }
 
 #[test]
-fn earlier_and_later_versions_get_a_verdict_too() {
-    let following = Description { leader: Some(MasterId(1)), ..Description::default() };
+fn a_verdict_that_only_a_later_version_knows_counts() {
     let mut headers = MetadataMap::new();
-    assert_eq!(of_peer(&headers, &following, SECOND), None);
-    assert_eq!(of_peer(&headers, &following, SECOND * 4), Some(Unfit::DiskStalled));
-    assert_eq!(of_peer(&headers, &Description::default(), SECOND), Some(Unfit::OutOfSync));
     for (header, expected) in [("null", None), ("\"disk-full\"", Some(Unfit::DiskFull)), ("\"x\"", Some(Unfit::Other))]
     {
         headers.insert(HEADER, header.parse().unwrap());
-        assert_eq!(of_peer(&headers, &following, SECOND), expected);
+        assert_eq!(of_peer(&headers), expected);
     }
 }

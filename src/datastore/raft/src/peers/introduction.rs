@@ -1,5 +1,5 @@
 //! Headers that a master adds to every request to a peer: its bootstrap id, instance id and
-//! advertised address. Versions that predate them neither send nor read them.
+//! advertised address.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -16,7 +16,7 @@ use crate::peers::wire::{Wire, WireError, Wiring};
 
 const BOOTSTRAP_ID: &str = "barque-bootstrap-id";
 const INSTANCE: &str = "barque-instance";
-/// The header in which Raft peers give their own address. Released versions read it, so it never changes.
+/// The header in which Raft peers give their own address.
 pub const ADDRESS_HEADER: &str = "barque-address";
 
 /// Tells apart clusters that were bootstrapped separately under the same CA.

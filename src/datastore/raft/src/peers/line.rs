@@ -2,8 +2,8 @@
 //!
 //! A call of its own has headers and trailers, tasks at both ends, and several
 //! writes to the socket; that is more than answering a heartbeat takes. On a line
-//! questions are numbered, and answered in any order. While none is open, as to a
-//! master of an earlier version, each question is a call of its own.
+//! questions are numbered, and answered in any order. While none is open, each
+//! question is a call of its own.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,7 +16,7 @@ use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Status;
 use tracing::debug;
 
 use crate::peers::link::Client;
@@ -54,12 +54,10 @@ impl Line {
             let (questions, outgoing) = mpsc::channel(UNANSWERED);
             match client.line(ReceiverStream::new(outgoing)).await {
                 Ok(answers) => self.listen(questions, answers.into_inner()).await,
-                Err(status) if status.code() == Code::Unimplemented => break,
                 Err(status) => debug!(%status, "a peer refused a stream"),
             }
             tokio::time::sleep(REOPEN_PAUSE).await;
         }
-        std::future::pending().await
     }
 
     /// Takes questions, and hands out their answers, as long as there may be any.
@@ -124,6 +122,7 @@ mod tests {
 
     use barque_proto::v1::{FollowsReply, FollowsRequest, ReadIndexRequest};
     use futures::{FutureExt, poll};
+    use tonic::Code;
 
     use super::*;
 

@@ -52,7 +52,7 @@ const RECONNECT: Backoff = Backoff::new(Duration::from_millis(5), Duration::from
 /// Metadata of a forwarded request whose sender needs no objects in the reply:
 /// it takes them from its own state. Others get them.
 pub(crate) const LEAN: &str = "barque-lean-reply";
-/// Metadata of an automatic leadership transfer. Versions up to 0.4.0 send none.
+/// Metadata of an automatic leadership transfer.
 pub(crate) const TRANSFER_REASON: &str = "barque-transfer-reason";
 
 /// Metadata that only makes a request large. Encoded, it exceeds a jumbo frame, and not HTTP/2's limit on headers.

@@ -27,6 +27,7 @@ use super::exchange;
 use super::restore::aside_name;
 use crate::duplicate::probe::refused_for;
 use crate::error::OpenError;
+use crate::old_peer::OldPeer;
 use crate::options::Options;
 use crate::peers::introduction::{BootstrapId, Instance, Introduction};
 use crate::peers::link::Link;
@@ -215,6 +216,8 @@ pub(crate) struct Heard {
     pub later: Option<Superseded>,
     /// Where it already runs, if it is a copy.
     pub original: Option<String>,
+    /// A peer that is too old to serve beside.
+    pub old: Option<OldPeer>,
     /// How much of the log it had acknowledged, in which epoch.
     acknowledged: Vec<(Epoch, u64)>,
 }
@@ -268,15 +271,17 @@ async fn hear_as(
             let own = reply.acknowledged.iter().filter(|told| told.node_id == options.id.0);
             let acknowledged = own.map(|told| told.next_log_index).max().unwrap_or(0);
             let counts = reply.cluster_id == options.cluster_id && Stage::of(reply.beginning) != Stage::Blank;
-            counts.then_some(Ok((Superseded { epoch: Epoch::of(reply.term), by: id }, acknowledged)))
+            let old = OldPeer::of(&reply.name, &reply.version, reply.term, epoch);
+            counts.then_some(Ok((Superseded { epoch: Epoch::of(reply.term), by: id }, acknowledged, old)))
         };
         let answer = asked.await;
         link.stop();
         answer
     });
-    let outcomes: Vec<Result<(Superseded, u64), String>> = join_all(answers).await.into_iter().flatten().collect();
-    let answers: Vec<(Superseded, u64)> = outcomes.iter().flatten().copied().collect();
+    let outcomes: Vec<Result<_, String>> = join_all(answers).await.into_iter().flatten().collect();
+    let answers: Vec<(Superseded, u64)> = outcomes.iter().flatten().map(|(told, next, _)| (*told, *next)).collect();
     Heard {
+        old: outcomes.iter().flatten().find_map(|(.., old)| old.clone()),
         original: outcomes.into_iter().find_map(Result::err),
         later: answers.iter().map(|(told, _)| *told).max_by_key(|told| told.epoch),
         acknowledged: answers.iter().map(|(told, next)| (told.epoch, *next)).collect(),

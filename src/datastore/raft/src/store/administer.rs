@@ -247,10 +247,6 @@ impl Core {
         match timeout_at(deadline, client.administer(forwarded)).await {
             Ok(Ok(reply)) => content::<Result<(), MembershipError>>(reply.get_ref())
                 .unwrap_or_else(|status| refused(status.message().to_owned())),
-            // A master of an older version.
-            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                refused(format!("the leader, master {leader}, does not support this operation"))
-            }
             _ => Err(MembershipError::OutcomeUnknown),
         }
     }

@@ -4,7 +4,7 @@
 //! A leader that finds no id commits a random one as an ordinary record, which every
 //! version replicates. Each member copies it into `identity.json`, sends it with its
 //! requests, and refuses requests with another. A request without one is accepted:
-//! its sender runs an older version, or has not applied the record yet.
+//! its sender has not applied the record yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -24,6 +24,7 @@ use crate::fitness::pressure::Pressure;
 use crate::fitness::verdict::Unfit;
 use crate::fitness::{self};
 use crate::measure::{Measured, Smoothed};
+use crate::old_peer::OldPeer;
 use crate::store::Core;
 use crate::store::beginning::Stage;
 use crate::store::node_links::NodeLinks;
@@ -206,8 +207,6 @@ struct Peer {
     round_trip: Arc<Smoothed>,
     unfit: Option<Unfit>,
     pressure: Option<Pressure>,
-    /// Its synced index while that is below the committed one, and since when it has been there.
-    unsynced: Option<(u64, Instant)>,
 }
 
 impl Observed {
@@ -218,9 +217,7 @@ impl Observed {
         if entry.round_trip.get().is_none_or(|previous| previous.age >= took) {
             entry.round_trip.note(took);
         }
-        let behind = told.acknowledged.get(&peer).copied().filter(|synced| *synced < told.next_committed_index);
-        entry.unsynced = behind.map(|at| entry.unsynced.filter(|old| old.0 == at).unwrap_or((at, Instant::now())));
-        entry.unfit = fitness::of_peer(headers, &told, entry.unsynced.map_or(Duration::ZERO, |it| it.1.elapsed()));
+        entry.unfit = fitness::of_peer(headers);
         entry.pressure = Pressure::read(headers);
         entry.told = Some((told, Instant::now()));
     }
@@ -366,6 +363,10 @@ impl Core {
                 self.guard.note_description(&link, reply.metadata());
                 let (headers, reply, _) = reply.into_parts();
                 let (took, told) = (began.elapsed(), Description::of(reply));
+                if let Some(old) = OldPeer::of(&told.name, &told.version, told.term.0, self.epoch) {
+                    // The first one is reason enough to stop.
+                    let _ = self.old_peer.set(old);
+                }
                 link.latency.note_round_trip(began, began + took);
                 link.latency.note_sync(told.sync.unwrap_or_default());
                 self.beginning.told(peer, told.stage, told.next_log_index);

@@ -49,7 +49,7 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use parking_lot::Mutex;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, SetOnce, broadcast, mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -65,6 +65,7 @@ use crate::fitness::survey::Survey;
 use crate::fitness::verdict::Unfit;
 use crate::log::{LogShared, LogStore};
 use crate::metrics::{self, Changes, LeaderChange, METRICS};
+use crate::old_peer::OldPeer;
 use crate::options::{Bounds, Options, Timings, staggered};
 use crate::peers::links::Links;
 use crate::peers::network::Network;
@@ -225,6 +226,8 @@ pub(crate) struct Core {
     pub condemned: CancellationToken,
     /// Cancelled when one of its loops has panicked.
     pub panicked: CancellationToken,
+    /// Set when a peer turns out to be too old to serve beside.
+    pub old_peer: SetOnce<OldPeer>,
     /// Cancelled when Raft has stopped.
     pub ended: CancellationToken,
     pub changes: Changes,
@@ -328,7 +331,10 @@ impl RaftStore {
         let config = options.raft_config()?;
         let heard = rejoin::hear(&options, rejoin::CONSULTATION).await;
         if let Some(original) = heard.original.clone() {
-            return Err(OpenError::Raft(duplicate::step_down(&options, original).await));
+            return Err(OpenError::Duplicate(duplicate::step_down(&options, original).await));
+        }
+        if let Some(old) = heard.old.clone() {
+            return Err(old.into());
         }
         let mut opening = options.clone();
         opening.bounds.write_buffer_bytes = staggered(options.bounds.write_buffer_bytes as u64, options.id) as usize;
@@ -422,6 +428,7 @@ impl RaftStore {
             expelled: CancellationToken::new(),
             condemned: CancellationToken::new(),
             panicked: CancellationToken::new(),
+            old_peer: SetOnce::new(),
             ended: CancellationToken::new(),
             changes: Changes::default(),
             write_gaps: Mutex::default(),
@@ -734,12 +741,13 @@ impl RaftStore {
     }
 
     /// Completes when Raft has stopped, with the reason; `None` after a
-    /// deliberate stop. Also when this master was removed from its cluster.
+    /// deliberate stop. Also when this master was removed from its cluster, or a peer is too old.
     pub async fn stopped(&self) -> Option<String> {
         tokio::select! {
             () = self.core.expelled.cancelled() => Some(format!("this master {}", register::REMOVED)),
             () = self.core.condemned.cancelled() => Some("its data cannot be used any more".to_owned()),
             () = self.core.panicked.cancelled() => Some("a task of the replica panicked".to_owned()),
+            old = self.core.old_peer.wait() => Some(old.to_string()),
             reason = self.core.guard.stepped_down() => Some(reason),
             reason = self.raft_stopped() => reason,
         }

@@ -65,6 +65,8 @@ tables! {
     SETTINGS_REPORTS: "settingsreports.barque", DropOnNewMachines, Cluster, Value;
     /// The key that seals backups, and its predecessors.
     RECOVERY_KEYS: "recoverykeys.barque", Keep, Cluster, Value;
+    /// The recovery keys that an administrator has exported.
+    RECOVERY_KEY_EXPORTS: "recoverykeyexports.barque", Keep, Cluster, Value;
     /// Why a master fails to write or upload backups.
     BACKUP_FAILURES: "backupfailures.barque", DropOnNewMachines, Cluster, Value;
     /// The backups of each claim, as its repository listed them last, and the one in progress.

@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
-use barque_admin::join::{Admitted, ClusterNetworks, FrontProxyFiles};
-use barque_admin::messages::{JoinRequirements, Joining};
+use barque_admin::join::{Admitted, ClusterNetworks, FrontProxyFiles, PROTOCOL_VERSION};
+use barque_admin::messages::JoinRequirements;
 use barque_admin::operations::Kind;
 use barque_admin::routes::{CheckJoin, Join};
 use barque_api::{Reason, StatusError};
+use barque_config::VolumesConfig;
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::{Defaults, generations};
 use barque_master_core::access;
 use barque_master_core::master_names::{self, MasterNames};
 use barque_model::member::MemberRole;
@@ -28,32 +28,14 @@ fn read(path: &Path) -> Result<String, StatusError> {
     files::read_text(path).map_err(|error| StatusError::internal(format!("{error}: {}", error.source)))
 }
 
-/// The defaults for a joining member that knows the generations up to `known`, or else
-/// up to 2. It could not read a later one, and would fail after its admission.
-fn defaults_for(cluster: Defaults, known: Option<u8>, role: MemberRole) -> Result<Defaults, StatusError> {
-    let number = u8::from(cluster);
-    if number <= known.unwrap_or(u8::from(Defaults::V2)) {
-        Ok(cluster)
-    } else if role == MemberRole::Witness {
-        // It runs no controllers.
-        Ok(Defaults::V2)
-    } else {
-        Err(StatusError::bad_request(format!(
-            "this cluster has `defaults: {number}`, which the joining version of barque cannot run: upgrade it"
-        )))
-    }
-}
-
-/// Refuses a master of a version that could not start with the cluster's settings.
-fn check_options(settings: Option<&ClusterSettings>, known: Option<u8>) -> Result<(), StatusError> {
-    let mut later = generations::options_after(known.unwrap_or(0)).collect::<Vec<_>>();
-    later.retain(|option| settings.is_some_and(|it| it.get(option).is_some()));
-    if later.is_empty() {
+/// Refuses an older version, which would take unset options for off.
+fn check_protocol(sent: &str) -> Result<(), StatusError> {
+    if sent.parse::<u8>().is_ok_and(|version| version >= PROTOCOL_VERSION) {
         return Ok(());
     }
-    let options = later.join(", ");
-    Err(StatusError::bad_request(format!(
-        "this cluster has {options}, which the joining version of barque cannot run: upgrade it"
+    Err(StatusError::bad_request(concat!(
+        "the joining version of barque is older than this cluster's: upgrade it to ",
+        env!("CARGO_PKG_VERSION")
     )))
 }
 
@@ -70,7 +52,7 @@ impl ClusterPaths {
     }
 
     pub(super) async fn admit(&self, _: &User, request: Join) -> Result<Admitted, StatusError> {
-        let Join { networks: adopts_networks, defaults: known, body: Joining { asked, replace } } = request;
+        let Join { defaults: protocol, body: asked, .. } = request;
         self.barrier().await?;
         let snapshot = self.store.view().snapshot();
         let now = self.world.now();
@@ -81,7 +63,8 @@ impl ClusterPaths {
                 "the token is for a node: use `barque join-node`, or `barque install --role node`",
             )
         })?;
-        token.check_replaces(replace.as_deref())?;
+        check_protocol(&protocol)?;
+        token.check_replaces(asked.replace.as_deref())?;
         check_name(&asked.name)?;
         check_address(&asked.address)?;
         if asked.names.len() > MAX_NAMES {
@@ -91,26 +74,18 @@ impl ClusterPaths {
         // A first look, before an id is spent on it.
         barque_pki::check_request(&asked.request)
             .map_err(|error| StatusError::bad_request(format!("the certificate request is not valid: {error}")))?;
-        if role != MemberRole::Witness {
-            check_options(self.shared_settings()?.as_ref(), known.parse().ok())?;
-        }
-        let own = self.config.defaults;
-        let defaults = if adopts_networks { defaults_for(own, known.parse().ok(), role)? } else { own };
         let networks = ClusterNetworks {
             pod_networks: self.config.pod_networks.clone(),
             services: self.config.services.clone(),
             load_balancers: self.config.load_balancers.clone(),
             vip: self.config.vip.filter(|_| role != MemberRole::Witness),
-            defaults,
+            defaults: None,
             ingress: self.config.ingress.clone(),
-            volumes: self.config.volumes.clone(),
+            // Its key file is on this machine. The joiner gets Ceph with the cluster's settings.
+            volumes: VolumesConfig { ceph: None, ..self.config.volumes.clone() },
             failover: self.config.failover.clone(),
             wireguard: self.config.wireguard,
         };
-        if networks.pod_networks.has_backend() && !adopts_networks && role != MemberRole::Witness {
-            let text = "this cluster has a Pod network, which the joining version of barque cannot run: upgrade it";
-            return Err(StatusError::bad_request(text));
-        }
         networks
             .check_virtual_ips(&asked.address, self.config.api.listen)
             .map_err(|error| StatusError::bad_request(error.to_string()))?;
@@ -152,6 +127,7 @@ impl ClusterPaths {
             certificate,
             authority: self.authority(),
             networks,
+            upgrades_enabled: Some(self.config.upgrades.enabled),
             ..shared.unwrap_or_else(nothing)
         })
     }
@@ -210,6 +186,7 @@ fn nothing() -> Admitted {
         front_proxy: None,
         networks: ClusterNetworks::default(),
         settings: None,
+        upgrades_enabled: None,
     }
 }
 
@@ -218,30 +195,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_joins_only_if_it_knows_the_options() {
-        let (old, new) = (ClusterSettings::default(), ClusterSettings::for_new_cluster());
-        assert!(check_options(Some(&old), Some(4)).is_ok());
-        assert!(check_options(Some(&new), Some(4)).unwrap_err().message.contains("failover.rebalance"));
-        assert!(check_options(Some(&new), Some(generations::LATEST)).is_ok());
-        assert!(check_options(Some(&new), Some(5)).unwrap_err().message.contains(" teams,"));
-        let mut released = new;
-        for option in generations::options_after(5) {
-            released.set(option, serde_json::Value::Null);
-        }
-        assert!(check_options(Some(&released), Some(5)).is_ok());
-        let opted_in = ClusterSettings::chosen_in(&serde_json::json!({"notifications": {"receiversFile": "r"}}));
-        assert!(check_options(Some(&opted_in), Some(4)).unwrap_err().message.contains("notifications"));
-    }
-
-    #[test]
-    fn a_member_gets_only_defaults_that_it_can_read() {
-        for (cluster, known, role, expected) in [
-            (Defaults::V3, Some(3), MemberRole::Learner, Some(Defaults::V3)),
-            (Defaults::V2, None, MemberRole::Learner, Some(Defaults::V2)),
-            (Defaults::V3, None, MemberRole::Witness, Some(Defaults::V2)),
-            (Defaults::V3, None, MemberRole::Learner, None),
-        ] {
-            assert_eq!(defaults_for(cluster, known, role).ok(), expected, "{cluster:?} {known:?} {role}");
-        }
+    fn a_member_joins_only_with_this_version_of_the_protocol_or_a_later_one() {
+        assert_eq!(["", "7", "8", "9"].map(|sent| check_protocol(sent).is_ok()), [false, false, true, true]);
+        assert!(check_protocol("7").unwrap_err().message.contains("upgrade it"));
     }
 }

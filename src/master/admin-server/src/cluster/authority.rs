@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use barque_admin::authority::{AuthorityStep, OLD_KUBECONFIG, OLD_KUBECONFIG_CAUSE};
+use barque_admin::authority::{AuthorityStep, OLD_KUBECONFIG_CAUSE};
 use barque_admin::messages::{CaCommand as Order, CaState as Held, CancelledCa, Kubeconfig, OwnCas, Rotation};
 use barque_admin::operations::Kind;
 use barque_admin::routes::{CancelOwnCa, RotateCa, RotateOwnCa};
@@ -260,11 +260,12 @@ impl ClusterPaths {
                 .as_ref()
                 .is_none_or(|own| inspect::is_signed_by_first(own, &current.next, self.world.now())),
         };
+        let problem = "your kubeconfig uses only the old CA";
         let text = format!(
-            "{OLD_KUBECONFIG}: make a new one first (`barque certs kubeconfig --dir DIR --server URL`, on a master), \
+            "{problem}: make a new one first (`barque certs kubeconfig --dir DIR --server URL`, on a master), \
              and replace those of other users"
         );
-        if fits { Ok(()) } else { Err(refused(text).with_cause(OLD_KUBECONFIG_CAUSE, OLD_KUBECONFIG)) }
+        if fits { Ok(()) } else { Err(refused(text).with_cause(OLD_KUBECONFIG_CAUSE, problem)) }
     }
 
     /// Lets all masters take a step; gives the names of those that are not ready.

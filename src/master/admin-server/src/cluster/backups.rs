@@ -1,5 +1,7 @@
 //! `/barque/v1/backups` and `/barque/v1/recovery-key`.
 
+use std::time::Duration;
+
 use barque_admin::backups::{BackupList, MasterBackups, Taken};
 use barque_admin::messages::ExportedKey;
 use barque_admin::routes::{
@@ -14,10 +16,15 @@ use barque_pipeline::auth::User;
 use barque_raft_model::options::Member;
 use barque_store::Store;
 use futures::future::join_all;
-use tracing::info;
+use tokio::time::timeout;
+use tracing::{info, warn};
 
+use super::findings::record_export;
 use super::orders::refused;
 use super::{ClusterPaths, store_error};
+
+/// For the record of an export. Without a quorum the key must still come soon.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ClusterPaths {
     /// Asks all masters, and needs no quorum.
@@ -64,7 +71,7 @@ impl ClusterPaths {
     ) -> Result<ExportedKey, StatusError> {
         let key = recovery_key::ensure(&self.store, &self.world).await.map_err(store_error)?;
         info!(user = user.name, id = key.id(), "the recovery key was exported");
-        Ok(ExportedKey { key: key.reveal(), id: key.id() })
+        Ok(self.export(user, &key).await)
     }
 
     pub(super) async fn export_recovery_key_by_id(
@@ -76,7 +83,7 @@ impl ClusterPaths {
         let key =
             key.ok_or_else(|| StatusError::new(Reason::NotFound, "the cluster has had no recovery key with this id"))?;
         info!(user = user.name, id, "the recovery key was exported");
-        Ok(ExportedKey { key: key.reveal(), id })
+        Ok(self.export(user, &key).await)
     }
 
     pub(super) async fn rotate_recovery_key(
@@ -86,11 +93,6 @@ impl ClusterPaths {
     ) -> Result<ExportedKey, StatusError> {
         let new = RecoveryKey::parse(&request.body.key).map_err(|error| StatusError::bad_request(error.to_string()))?;
         self.barrier().await?;
-        // Earlier versions would go on uploading under the old key, and put it into unencrypted backups.
-        let members = self.overview().await.members;
-        if let Some(other) = members.iter().find(|it| it.reachable && it.version != env!("CARGO_PKG_VERSION")) {
-            return Err(refused(format!("{} runs version {}: finish the upgrade first", other.name, other.version)));
-        }
         let snapshot = self.store.view().snapshot();
         if stored_keys::current(&snapshot)?.as_ref() != Some(&new) {
             if stored_keys::find(&snapshot, &new.id())?.is_some() {
@@ -101,6 +103,18 @@ impl ClusterPaths {
             }
             info!(user = user.name, id = new.id(), "the recovery key was rotated");
         }
-        Ok(ExportedKey { key: new.reveal(), id: new.id() })
+        Ok(self.export(user, &new).await)
+    }
+
+    /// Reveals a key, and records that, so that the status no longer says to save it.
+    async fn export(&self, user: &User, key: &RecoveryKey) -> ExportedKey {
+        let record = record_export(&self.store.view().snapshot(), key, &user.name);
+        if let Some(record) = record {
+            let written = timeout(RECORD_TIMEOUT, self.write(Vec::new(), vec![record])).await;
+            if !matches!(written, Ok(Ok(_))) {
+                warn!(id = key.id(), "cannot record the export of the recovery key");
+            }
+        }
+        ExportedKey { key: key.reveal(), id: key.id() }
     }
 }

@@ -86,6 +86,8 @@ impl ClusterPaths {
         for earlier in &history {
             settings.take_secrets_from(&earlier.settings);
         }
+        let current = history.last().map(|latest| latest.settings.clone()).unwrap_or_default();
+        settings.follow(&current).map_err(|problem| StatusError::bad_request(problem.to_string()))?;
         settings.check().map_err(|problem| StatusError::bad_request(problem.to_string()))?;
         let mut new = versions::next(&snapshot, &self.world, &user.name, &note, settings)?;
         new.unconfirmed = may_lock_out(user, &new.changed);

@@ -33,9 +33,9 @@ mod token;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_admin::messages::{ChangedMember, Leader, NewMember};
+use barque_admin::messages::{ChangedMember, FORCIBLE_CAUSE, Leader, NewMember};
 use barque_admin::routes::{AddMember, GetCa, PromoteMember, RemoveMember, TransferLeader};
-use barque_api::legacy::commands::FORCE_HINT;
+use barque_api::previous_release::FORCE_HINT;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
 use barque_apiserver::{OwnAnswer, Router};
@@ -115,8 +115,9 @@ impl ClusterPaths {
         settings: Arc<Active>,
         operations: Operations,
     ) -> Result<Self, ConfigError> {
-        let enforces = config.failover.enforces_read_write_once(config.defaults);
-        let profiles = config.scheduler.options()?.enforce_read_write_once(enforces).profiles;
+        let enforces = config.failover.enforces_read_write_once();
+        let scheduling = barque_scheduler::config_file::options(config.scheduler.config_file.as_deref())?;
+        let profiles = scheduling.enforce_read_write_once(enforces).profiles;
         let keys = config.storage.encryption_keys.as_deref().map(files::read_text).transpose()?;
         let keys = keys::lines(&keys.unwrap_or_default());
         Ok(Self {
@@ -187,7 +188,6 @@ impl ClusterPaths {
         router.route(paths, Self::export_recovery_key_by_id);
         router.route(paths, Self::rotate_recovery_key);
         router.route(paths, Self::full_status);
-        router.route(paths, Self::own_health);
         router.route(paths, Self::own_report);
         router.route(paths, Self::list_operations);
         router.route(paths, Self::cancel_operation);
@@ -338,8 +338,12 @@ fn membership_error(error: &MembershipError) -> StatusError {
         MembershipError::NotFound(_) => Reason::NotFound,
         MembershipError::OutcomeUnknown => Reason::Timeout,
     };
-    let hint = if let MembershipError::Unsafe(_) = error { FORCE_HINT } else { "" };
-    StatusError::new(reason, format!("{error}{hint}"))
+    match error {
+        MembershipError::Unsafe(why) => {
+            StatusError::new(reason, format!("{error}{FORCE_HINT}")).with_cause(FORCIBLE_CAUSE, why)
+        }
+        _ => StatusError::new(reason, error.to_string()),
+    }
 }
 
 /// What clients are told of a store that does not answer.

@@ -10,6 +10,7 @@ use barque_admin::network::{NetworkStatus, abridged};
 use barque_admin::routes::GetNetwork;
 use barque_api::StatusError;
 use barque_api::json::member;
+use barque_api::machine::ignores_network_policies;
 use barque_api::networks::Network;
 use barque_api::node_health::FaultKind as NodeFault;
 use barque_api::selector::LabelSelector;
@@ -92,7 +93,7 @@ struct Node {
     runtime: String,
     ready: bool,
     pod_cidrs: Vec<Network>,
-    /// `NetworkUnavailable`; null for agents that predate the Pod network.
+    /// `NetworkUnavailable`; null until its agent has reported it.
     condition: Value,
     /// Null unless its agent knows encryption, and has been told about it.
     encryption: Value,
@@ -171,6 +172,7 @@ fn diagnose(
     config: &PodNetworksConfig,
     encrypts: bool,
 ) -> (NetworkStatus, Vec<Fault>) {
+    let is_ignored = ignores_network_policies(nodes.iter().map(|node| node.object()));
     let nodes: BTreeMap<&str, Node> = nodes.iter().map(|node| (&*node.key().object.name, Node::read(node))).collect();
     let mut holders: BTreeMap<IpAddr, Vec<&Record>> = BTreeMap::new();
     let mut unmigrated_pods = BTreeMap::new();
@@ -210,12 +212,16 @@ fn diagnose(
         let places = holders.values().flatten().filter_map(|pod| placement(pod)).map(|(node, _)| node);
         faults.push(FaultKind::Other.covering(line, places.collect()));
     }
-    let unenforced = selecting(policies, &bridged);
+    let (unenforced, problem) = if is_ignored {
+        (
+            policies.iter().copied().map(qualified).collect(),
+            "no node uses the Pod network, so these NetworkPolicies are not enforced",
+        )
+    } else {
+        (selecting(policies, &bridged), "NetworkPolicies select Pods on Docker's bridge, where they are not enforced")
+    };
     if !unenforced.is_empty() {
-        let line = format!(
-            "NetworkPolicies select Pods on Docker's bridge, where they are not enforced: {}; {remedy}; {MANUAL}",
-            abridged(unenforced.clone())
-        );
+        let line = format!("{problem}: {}; {remedy}; {MANUAL}", abridged(unenforced.clone()));
         faults.push(FaultKind::Other.covering(line, unenforced.into_iter().collect()));
     }
     let problems = faults.iter().map(|fault| fault.line.clone()).collect();
@@ -354,6 +360,17 @@ mod tests {
         assert!(unenforced.contains("not enforced: ns/a, ns/b; recreate"), "{unenforced}");
         let before = with(PodNetworksConfig::default());
         assert!(before.unmigrated_pods.is_empty() && before.problems[0].contains("set podNetworks.backend"));
+    }
+
+    #[test]
+    fn without_the_pod_network_every_policy_is_a_fault_unless_cni_plugins_run() {
+        let policy = record("idle", json!({"podSelector": {}}), json!({}));
+        for (reason, expected) in [("DockerNetwork", 1), ("ExternalCni", 0)] {
+            let node = node("n", "docker://28", "False", reason);
+            let problems = diagnose(&[&node], &[], &[&policy], &PodNetworksConfig::default(), false).0.problems;
+            assert_eq!(problems.len(), expected, "{problems:?}");
+            assert!(problems.iter().all(|line| line.contains("not enforced: ns/idle; set podNetworks.backend")));
+        }
     }
 
     /// Each node is its reason for [`ENCRYPTION`], and whether it dials out.

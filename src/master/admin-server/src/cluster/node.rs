@@ -2,11 +2,10 @@
 //! in, a certificate out; at once, or when somebody has approved it.
 
 use barque_admin::join::NodeAdmitted;
-use barque_admin::messages::{Entrant, Joining, MasterAddresses, NodeAdmission};
+use barque_admin::messages::{Entrant, MasterAddresses, NodeAdmission};
 use barque_admin::routes::{JoinNode, ListMasters};
 use barque_api::{Object, Reason, StatusError, hex};
 use barque_apiserver::OwnAnswer;
-use barque_config::generations::Feature;
 use barque_master_core::master_names::MasterNames;
 use barque_master_core::sessions;
 use barque_pipeline::auth::User;
@@ -115,7 +114,7 @@ impl ClusterPaths {
     }
 
     pub(super) async fn admit_node(&self, _: &User, request: JoinNode) -> Result<OwnAnswer, StatusError> {
-        let Joining { asked, replace } = request.body;
+        let asked = request.body;
         self.barrier().await?;
         let now = self.world.now();
         let token = token::check(&self.store.view().snapshot(), &asked.token_id, &asked.token_secret, now)?;
@@ -123,7 +122,7 @@ impl ClusterPaths {
         if token.role == Entrant::Witness {
             return Err(forbidden(format!("the token is for a {}: use `barque join`", token.role.as_str())));
         }
-        token.check_replaces(replace.as_deref())?;
+        token.check_replaces(asked.replace.as_deref())?;
         // Nodes are called as their hosts are.
         if let Some(problem) = barque_api::names::dns_subdomain(&asked.name).first() {
             return Err(StatusError::bad_request(format!("{:?} is not a valid node name: {problem}", asked.name)));
@@ -167,10 +166,10 @@ impl ClusterPaths {
         self.readmit_joined(&asked.name, &certificate).await?;
         info!(node = asked.name, token = token.id, "node joining");
         let masters = sessions::serving(&self.store);
-        let upgrades_enabled = Feature::Upgrades.is_default_in(self.config.defaults);
-        let defaults = self.settings.master.nodes.generation(self.config.defaults);
-        let node = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled };
-        Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted { node, defaults })))
+        let upgrades_enabled = self.config.upgrades.enabled;
+        let defaults = NodeAdmitted::defaults_for(self.config.nodes.mounts_namespaces());
+        let node = NodeAdmitted { certificate, authority: self.authority(), masters, upgrades_enabled, defaults };
+        Ok(OwnAnswer::Json(StatusCode::CREATED, json!(NodeAdmission::Admitted(node))))
     }
 
     /// Otherwise a token's holder could fetch a certificate for a name in advance,
@@ -257,18 +256,18 @@ mod tests {
     }
 
     #[test]
-    fn an_older_master_does_not_opt_a_node_in_to_upgrades() {
-        let response = json!({"certificate": "", "authority": "", "masters": []});
-        assert!(!serde_json::from_value::<NodeAdmitted>(response).unwrap().upgrades_enabled);
-    }
-
-    #[test]
-    fn an_admission_is_one_flat_object_whose_defaults_are_optional() {
-        let again = |response: &Value| json!(serde_json::from_value::<NodeAdmission>(response.clone()).unwrap());
-        let mut response = json!({"certificate": "c", "authority": "a", "masters": ["m"], "upgradesEnabled": true});
-        assert_eq!(again(&response)["defaults"], 0);
-        response["defaults"] = json!(4);
-        assert_eq!(again(&response), response);
+    fn an_admission_is_one_flat_object_that_says_whether_to_mount_namespaces() {
+        for (mounts_namespaces, defaults) in [(true, 5), (false, 4)] {
+            assert_eq!(NodeAdmitted::defaults_for(mounts_namespaces), defaults);
+            let response = json!({
+                "certificate": "c", "authority": "a", "masters": ["m"], "upgradesEnabled": true, "defaults": defaults,
+            });
+            let admission: NodeAdmission = serde_json::from_value(response.clone()).unwrap();
+            assert_eq!(json!(admission), response);
+            assert!(
+                matches!(admission, NodeAdmission::Admitted(node) if node.mounts_namespaces() == mounts_namespaces)
+            );
+        }
     }
 
     #[test]

@@ -47,12 +47,12 @@ impl Checks for NotificationPaths {
         let status = self.cluster.describe(Some(Depth { reads_bucket: false })).await?;
         let mut health = status.health.ok_or_else(|| StatusError::internal("the full status has no findings"))?;
         let (snapshot, now) = (self.cluster.store.view().snapshot(), self.cluster.world.now());
-        excuse_reboots(&mut health, &snapshot, &status.cluster.members, now);
+        excuse_reboots(&mut health, &snapshot, &status.members, now);
         Ok(health)
     }
 
     async fn gaps_of(&self, master: &Member) -> Result<Vec<Gap>, StatusError> {
-        self.cluster.order(master, ListOwnGaps::request()).await
+        self.cluster.order(master, ListOwnGaps {}).await
     }
 }
 
@@ -84,7 +84,7 @@ impl NotificationPaths {
         if master.id == self.cluster.store.id() {
             return self.watch.sender().begin_test(self.cluster.world.now()).await;
         }
-        let sent = self.cluster.order(master, TestOwnNotifications::request()).await;
+        let sent = self.cluster.order(master, TestOwnNotifications {}).await;
         sent.unwrap_or_else(|error| vec![Delivery::new(&master.name, "", Some(error.message))])
     }
 

@@ -58,10 +58,11 @@ impl ClusterPaths {
         let (reached, descriptions) = tokio::join!(join_all(calls), self.store.describe_all());
         let members = self.store.members().into_iter().map(|member| {
             let responds = descriptions.get(&member.id).is_some_and(Option::is_some);
-            MemberPorts::new(member.name, member.address, member.url, member.role == MemberRole::Witness, responds)
+            let witness = member.role == MemberRole::Witness;
+            MemberPorts { name: member.name, address: member.address, url: member.url, witness, responds }
         });
         let reached = reached.into_iter().flatten().collect();
-        Ok(PortReport::new(token.role, self.config.name.clone(), reached, members.collect()))
+        Ok(PortReport { role: token.role, answered_by: self.config.name.clone(), reached, members: members.collect() })
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use barque_admin::findings::Area;
-use barque_admin::messages::Status;
 use barque_admin::routes::{GetFullStatus, GetStatus};
 use barque_admin::status::{ClusterStatus, MemberView, StorageView, TimingView};
 use barque_api::{Reason, StatusError};
@@ -103,7 +102,7 @@ pub(crate) fn compose(cluster_id: &str, own: MasterId, level: u32, survey: &Surv
         reachable,
         tolerates: survey.tolerates(),
         members: views,
-        problems: Vec::new(),
+        ..ClusterStatus::default()
     };
     status.problems = findings::of_members(&status, survey).into_iter().map(|it| it.problem).collect();
     status
@@ -120,11 +119,11 @@ impl ClusterPaths {
         compose(self.store.cluster_id(), self.store.id(), level, survey)
     }
 
-    pub(super) async fn status(&self, _: &User, _: GetStatus) -> Result<Status, StatusError> {
+    pub(super) async fn status(&self, _: &User, _: GetStatus) -> Result<ClusterStatus, StatusError> {
         self.describe(None).await
     }
 
-    pub(super) async fn full_status(&self, _: &User, request: GetFullStatus) -> Result<Status, StatusError> {
+    pub(super) async fn full_status(&self, _: &User, request: GetFullStatus) -> Result<ClusterStatus, StatusError> {
         let mut status = self.describe(request.full.then_some(Depth { reads_bucket: request.bucket })).await?;
         if let Some(health) = &mut status.health {
             // Without a quorum, no leader has stored when the masters' problems began.
@@ -135,7 +134,7 @@ impl ClusterPaths {
     }
 
     /// Without a depth, only with the problems that cost no further request.
-    pub(super) async fn describe(&self, depth: Option<Depth>) -> Result<Status, StatusError> {
+    pub(super) async fn describe(&self, depth: Option<Depth>) -> Result<ClusterStatus, StatusError> {
         let survey = self.store.survey().await;
         let mut cluster = self.overview_of(&survey);
         if self.store.is_expelled() {
@@ -154,10 +153,10 @@ impl ClusterPaths {
         if let Some(depth) = depth {
             self.add_slow_findings(&mut health, &cluster, depth).await;
         }
-        health.mark_advisory(self.settings.generation());
+        health.mark_advisory();
         cluster.problems = health.findings.iter().filter(|it| !it.advisory).map(|it| it.problem.clone()).collect();
         let wireguard = self.config.wireguard.is_enabled();
-        Ok(Status { cluster, storage, broken_links, wireguard, restarting, health: depth.map(|_| health) })
+        Ok(ClusterStatus { storage, broken_links, wireguard, restarting, health: depth.map(|_| health), ..cluster })
     }
 }
 

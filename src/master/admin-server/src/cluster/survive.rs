@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use barque_admin::messages::Survival;
 use barque_admin::routes::GetSurvival;
-use barque_admin::survival::{Fate, QuorumReport, Safeguards, SurvivalReport, WorkloadReport, ZoneReport};
+use barque_admin::survival::{Fate, QuorumReport, Safeguards, SurvivalReport, Teams, WorkloadReport, ZoneReport};
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod};
 use barque_api::{Object, StatusError};
 use barque_config::ServerConfig;
@@ -153,7 +152,7 @@ pub(crate) fn report(
         zones,
         members_without_zone,
         nodes_without_zone,
-        stateful_pods: Vec::new(),
+        ..SurvivalReport::default()
     }
 }
 
@@ -309,13 +308,13 @@ fn safeguards(config: &ServerConfig) -> Safeguards {
 }
 
 impl ClusterPaths {
-    pub(super) async fn survive(&self, _: &User, _: GetSurvival) -> Result<Survival, StatusError> {
+    pub(super) async fn survive(&self, _: &User, _: GetSurvival) -> Result<SurvivalReport, StatusError> {
         self.barrier().await?;
         let status = self.store.status();
         let leader = status.members.iter().find(|m| Some(m.member.id) == status.leader);
         let leader = leader.map(|m| m.member.name.clone());
         let snapshot = self.store.view().snapshot();
-        let images = Inventory::take(&self.nodes, &snapshot, self.settings.master.images.copies());
+        let images = Inventory::take(&self.nodes, &snapshot, self.config.images.copies());
         let (survey, images) = tokio::join!(self.store.survey(), images);
         let (images, profiles) = (images?, Arc::clone(&self.profiles));
         let virtual_ips = VirtualIps { api: self.config.vip, pools: self.config.load_balancers.pools.clone() };
@@ -339,10 +338,9 @@ impl ClusterPaths {
         };
         let report = tokio::task::spawn_blocking(report).await;
         let (report, review) = report.map_err(|error| StatusError::internal(error.to_string()))?;
-        let mut teams = barque_admin::messages::Teams::default();
-        (teams.isolation, teams.count) = (self.config.isolates_namespaces(), review.teams);
-        (teams.problems, teams.open) = (review.problems, review.open);
-        Ok(Survival { report, safeguards: Some(safeguards(&self.config)), teams: Some(teams) })
+        let isolation = self.config.isolates_namespaces();
+        let teams = Teams { isolation, count: review.teams, problems: review.problems, open: review.open };
+        Ok(SurvivalReport { safeguards: safeguards(&self.config), teams, ..report })
     }
 }
 

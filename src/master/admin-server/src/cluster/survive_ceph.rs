@@ -27,7 +27,7 @@ enum Location {
 impl ClusterPaths {
     /// `None` without `volumes.ceph`.
     pub(super) fn ceph_outlook(&self, snapshot: &Snapshot) -> Option<Outlook> {
-        let config = self.settings.master.ceph.as_ref()?;
+        let config = self.config.volumes.ceph.as_ref()?;
         let mut machines = Machines::default();
         for member in self.store.members() {
             machines.add(&member.name, [member.address.as_str()]);
@@ -153,6 +153,7 @@ fn mark_lost(zone: &mut ZoneReport, workload: Workload<'_>, pods: usize, why: St
 
 #[cfg(test)]
 mod tests {
+    use barque_admin::survival::{Safeguards, Teams};
     use barque_api::Object;
     use barque_store::tables::{Table, registry};
     use barque_store::{Draft, Key, Op, Term};
@@ -187,6 +188,7 @@ mod tests {
             let quorum = json!({"survives": true, "needed": 2, "left": 2, "leaderLost": false, "why": ""});
             let report = json!({
                 "survives": true, "membersWithoutZone": [], "nodesWithoutZone": 0,
+                "safeguards": Safeguards::default(), "teams": Teams::default(),
                 "zones": [{"zone": "a", "quorum": quorum, "nodesLost": 1, "nodesLeft": 2, "workloads": []}],
                 "statefulPods": [{"namespace": "shop", "name": "db", "node": machine, "failsOver": true, "why": ""}],
             });

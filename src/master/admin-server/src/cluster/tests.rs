@@ -19,6 +19,7 @@ fn refusals_say_what_may_be_forced() {
     let unsafe_one = membership_error(&MembershipError::Unsafe("without m2 the cluster would stop".to_owned()));
     assert_eq!(unsafe_one.code(), 409);
     assert_eq!(unsafe_one.message, "refused: without m2 the cluster would stop (it can be forced)");
+    assert!(unsafe_one.has_cause(FORCIBLE_CAUSE));
     assert_eq!(membership_error(&MembershipError::Refused("x".to_owned())).code(), 409);
     assert_eq!(membership_error(&MembershipError::NotLeader { leader: None }).code(), 503);
     assert_eq!(membership_error(&MembershipError::Hindered("x".to_owned())).code(), 503);

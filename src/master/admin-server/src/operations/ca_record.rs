@@ -1,4 +1,4 @@
-//! How far a CA rotation is. Masters of 0.2.0 read and write this record too.
+//! How far a CA rotation is.
 
 use barque_admin::authority::AuthorityStep;
 use barque_store::tables::{DecodeError, Table, registry};

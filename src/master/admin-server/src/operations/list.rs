@@ -1,7 +1,7 @@
 //! The one list of unfinished operations. No I/O.
 //!
 //! An operation that a command drives has an [`Entry`]. The others are read from the records that drive them, so
-//! that the list cannot disagree with those, also after a restore or under masters of 0.2.0.
+//! that the list cannot disagree with those, also after a restore.
 
 use barque_admin::network::abridged;
 use barque_admin::operations::{Kind, Operation};

@@ -129,8 +129,8 @@ fn volume_move(old: &Record, new: &Record) -> Option<Fact> {
 
 fn release(old: Option<&Record>, new: &Record) -> Decoded {
     let before = old.map(Release::decode).transpose()?.map(|old| old.phase);
-    let Release { namespace, name, revision, user, phase, message, undoes, .. } = Release::decode(new)?;
-    let is_removal = Release::decode_details(new)?.is_removal;
+    let Release { namespace, name, revision, user, phase, message, undoes, details, .. } = Release::decode(new)?;
+    let is_removal = details.is_removal;
     let (severity, what) = match (before, phase) {
         (None, _) if is_removal => (Info, format!("removed by {}", user.name)),
         // An automatic rollback is made in the applier's name.

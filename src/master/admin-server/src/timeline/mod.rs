@@ -63,8 +63,7 @@ impl TimelineService {
             timeline.warnings.push("this master reaches no quorum, so the latest entries may be missing".to_owned());
         }
         if snapshot.count(CURSORS.resource()) == 0 {
-            let warning =
-                "no leader has run the controller `timeline` yet: it is switched off, or the leader is too old";
+            let warning = "no leader has run the controller `timeline` yet: it may be switched off";
             timeline.warnings.push(warning.to_owned());
         }
         Ok(timeline)

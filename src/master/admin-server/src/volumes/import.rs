@@ -144,7 +144,7 @@ impl VolumePaths {
             }
         }
         if let Some((_, node)) = roomiest {
-            return Ok(ImportPlace::new(node));
+            return Ok(ImportPlace { node });
         }
         refusals.truncate(MAX_REFUSALS);
         Err(StatusError::bad_request(match plan.node {
@@ -172,7 +172,7 @@ impl VolumePaths {
         let channel = self.connections.get(&node, Box::pin(self.nodes.channel(&node))).await?;
         let mut agent = AgentImportsClient::new(channel);
         let state = agent.write(chunk).await.map_err(|status| refused(&node, &status))?.into_inner();
-        Ok(ImportProgress::new(state.offset, state.is_done))
+        Ok(ImportProgress { offset: state.offset, is_done: state.is_done })
     }
 }
 

@@ -29,7 +29,7 @@ async fn locate(nodes: &NodeStreams, node: &str, names: Vec<String>) -> Located 
     Ok(response.map_err(|status| refused(node, &status))?.into_inner().locations)
 }
 
-/// What a node has of a volume. That is unknown if it does not respond, or is too old to say.
+/// What a node has of a volume. That is unknown if it does not respond.
 pub async fn on_node(nodes: &NodeStreams, node: &str, volume: &Object) -> VolumeLocation {
     let located = locate(nodes, node, vec![volume.name().to_owned()]).await;
     located.ok().and_then(|mut all| all.pop()).unwrap_or_default()

@@ -8,13 +8,13 @@
 mod account;
 pub mod challenges;
 mod controller;
-mod dns;
+pub(crate) mod dns;
 mod error;
 pub mod metrics;
 mod order;
 mod schedule;
 mod secrets;
-mod state;
+pub(crate) mod state;
 mod transport;
 mod wanted;
 

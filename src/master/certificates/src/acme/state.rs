@@ -16,6 +16,7 @@ use super::dns;
 use super::error::Failure;
 use super::secrets::{self, SYSTEM};
 use super::wanted::{STATE_PREFIX, Wanted};
+use crate::migrate;
 
 /// The label of a state Secret that names its certificate's namespace.
 const NAMESPACE: &str = "barque.dev/acme-namespace";
@@ -49,7 +50,7 @@ pub struct OpenOrder {
     pub key: String,
     /// The HTTP-01 challenges that may have a record.
     pub tokens: BTreeSet<String>,
-    /// Where 0.2.0 lists its TXT records. They are moved to [`State::dns_records`] when the state is read.
+    /// Empty once the state is read; see [`migrate::acme_state`].
     pub txt_records: BTreeSet<(String, String)>,
 }
 
@@ -108,8 +109,7 @@ impl State {
 
     fn read(record: &Record) -> Option<Self> {
         let mut state: Self = secrets::read(record)?;
-        let listed = state.order.iter_mut().flat_map(|order| std::mem::take(&mut order.txt_records));
-        state.dns_records.extend(listed.map(|(name, value)| dns::Record::Txt(name, value)));
+        migrate::acme_state(&mut state);
         state.hosts = record.text(&["metadata", "annotations", HOSTS]);
         let inspected = state.certificate.as_ref().and_then(|certificate| inspect::first(&certificate.chain));
         let namespace = record.text(&["metadata", "labels", NAMESPACE]);

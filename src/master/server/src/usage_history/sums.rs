@@ -77,9 +77,9 @@ pub fn of(snapshot: &Snapshot, reports: &[&NodeUsage], alike: &mut Alike<Declare
 }
 
 fn add(sum: Option<Amounts>, used: u64, declared: Amounts) -> Amounts {
-    let sum = sum.unwrap_or(Amounts::new(0, 0, Some(0)));
+    let sum = sum.unwrap_or(Amounts { used: 0, requests: 0, limit: Some(0) });
     let limit = sum.limit.zip(declared.limit).map(|(sum, own)| sum.saturating_add(own));
-    Amounts::new(sum.used.saturating_add(used), sum.requests.saturating_add(declared.requests), limit)
+    Amounts { used: sum.used.saturating_add(used), requests: sum.requests.saturating_add(declared.requests), limit }
 }
 
 /// Without what their Pods add.
@@ -92,8 +92,9 @@ fn node_samples(snapshot: &Snapshot, reports: &[&NodeUsage]) -> HashMap<String, 
         let mut sample = Sample::default();
         if let Some(report) = reports.get(name) {
             let allocatable = amounts(&node.field(&["status", "allocatable"]).unwrap_or_default());
-            sample.cpu = Some(Amounts::new(report.cpu_nanocores, 0, amount(&allocatable, "cpu")));
-            sample.memory = Some(Amounts::new(report.memory_bytes, 0, amount(&allocatable, "memory")));
+            sample.cpu = Some(Amounts { used: report.cpu_nanocores, requests: 0, limit: amount(&allocatable, "cpu") });
+            sample.memory =
+                Some(Amounts { used: report.memory_bytes, requests: 0, limit: amount(&allocatable, "memory") });
         }
         samples.insert(name.to_owned(), sample);
     }
@@ -119,7 +120,11 @@ fn declared_by(pod: &Pod) -> Declared {
         let has_limit = |holder: &Value| amount(&amounts(holder.at("resources").at("limits")), resource).is_some();
         let is_limited =
             has_limit(&spec) || spec.list("containers").iter().chain(spec.list("initContainers")).all(has_limit);
-        Amounts::new(0, amount(&requests, resource).unwrap_or(0), amount(&limits, resource).filter(|_| is_limited))
+        Amounts {
+            used: 0,
+            requests: amount(&requests, resource).unwrap_or(0),
+            limit: amount(&limits, resource).filter(|_| is_limited),
+        }
     })
 }
 
@@ -240,12 +245,12 @@ mod tests {
 
         let web = sums.workloads["shop/web"];
         assert_eq!((web.measured, web.running, web.revision), (2, 3, Some(2)));
-        assert_eq!(web.cpu, Some(Amounts::new(6, 2_000_000, None)));
-        assert_eq!(web.memory, Some(Amounts::new(14, 20, Some(200))));
+        assert_eq!(web.cpu, Some(Amounts { used: 6, requests: 2_000_000, limit: None }));
+        assert_eq!(web.memory, Some(Amounts { used: 14, requests: 20, limit: Some(200) }));
         let db = sums.workloads["shop/db"];
         assert_eq!((db.measured, db.running, db.revision, db.cpu, db.memory), (0, 1, Some(3), None, None));
-        assert_eq!(sums.nodes["up"].cpu, Some(Amounts::new(50, 3_000_000, Some(2_000_000_000))));
-        assert_eq!(sums.nodes["up"].memory, Some(Amounts::new(60, 30, Some(1_024))));
+        assert_eq!(sums.nodes["up"].cpu, Some(Amounts { used: 50, requests: 3_000_000, limit: Some(2_000_000_000) }));
+        assert_eq!(sums.nodes["up"].memory, Some(Amounts { used: 60, requests: 30, limit: Some(1_024) }));
         assert_eq!((sums.nodes["silent"].running, sums.nodes["silent"].memory), (2, None));
     }
 

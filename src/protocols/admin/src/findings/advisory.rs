@@ -3,13 +3,14 @@
 use super::{Health, Severity};
 
 /// The other info findings fail the check, so that scripts can wait for them to end.
-const HINTS: [&str; 7] = [
+const HINTS: [&str; 8] = [
     "BackupsLeftBehind",
     "DataOutsideClaims",
     "FailoverBlocked",
     "NodeUnreliable",
     "PodTrafficPublic",
     "PortNotServed",
+    "RecoveryKeyNotSaved",
     "VolumeCopy",
 ];
 /// Warnings that do not fail the check.

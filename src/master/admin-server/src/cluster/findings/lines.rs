@@ -1,4 +1,4 @@
-//! Findings from the checks that give plain lines, whose wording scripts may match. No I/O.
+//! Findings from the checks that give plain lines. No I/O.
 //!
 //! Lines with one code and no subject are one problem in notifications and the timeline.
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use barque_admin::expiry;
 use barque_admin::findings::{Area, BackupHealth, Finding, Health, NewestBackup, Severity};
-use barque_admin::messages::{OwnHealth, OwnReport};
+use barque_admin::messages::{CertificateReport, OwnReport};
 use barque_admin::network::abridged;
 use barque_admin::operations::Kind;
-use barque_admin::routes::{GetOwnHealth, GetOwnReport};
+use barque_admin::routes::GetOwnReport;
 use barque_admin::status::{ClusterStatus, MemberView};
 use barque_api::{Reason, StatusError};
 use barque_apiserver::Api;
@@ -45,7 +45,7 @@ pub(in crate::cluster) struct Reporting {
 }
 
 fn not_checked(area: Area, severity: Severity, what: &str, master: &str, why: &str) -> Finding {
-    Finding::new(area, format!("the {what} of {master} were not checked: {why}"), "wait until it serves, or upgrade it")
+    Finding::new(area, format!("the {what} of {master} were not checked: {why}"), "wait until it serves")
         .coded(Finding::NOT_CHECKED, severity)
         .about(master)
 }
@@ -92,16 +92,11 @@ impl ClusterPaths {
         let responses = join_all(asked).await;
         let (mut reports, mut backups, mut seen) = (Vec::new(), Vec::new(), Vec::new());
         for (Member { name, .. }, response) in masters.iter().zip(responses) {
-            let no_paths =
-                |why: &str| not_checked(Area::Api, Severity::Info, "paths to agents and webhooks", name, why);
             match response {
                 Ok(own) => {
-                    reports.push(json!(own.health.certificates));
-                    backups.extend(own.health.backups);
-                    match own.findings {
-                        Some(findings) => seen.extend(findings.into_iter().map(|it| (name.as_str(), it))),
-                        None => health.findings.push(no_paths("it runs an older version")),
-                    }
+                    reports.push(json!(own.certificates));
+                    backups.extend(own.backups);
+                    seen.extend(own.findings.into_iter().map(|it| (name.as_str(), it)));
                 }
                 Err(error) => health.findings.extend([
                     not_checked(
@@ -111,7 +106,7 @@ impl ClusterPaths {
                         name,
                         &error.message,
                     ),
-                    no_paths("it sent no report"),
+                    not_checked(Area::Api, Severity::Info, "paths to agents and webhooks", name, "it sent no report"),
                 ]),
             }
         }
@@ -141,24 +136,15 @@ impl ClusterPaths {
             if master.id == self.store.id() {
                 Ok(self.local_report().await)
             } else {
-                self.poll_master(&self.reporting.connections, master, || GetOwnReport::request(true)).await
+                self.poll_master(&self.reporting.connections, master, || GetOwnReport { findings: true }).await
             }
         };
         timeout(OWN_TIMEOUT, asking).await.map_err(|_| StatusError::new(Reason::Timeout, "timed out"))?
     }
 
-    /// Responds to a master of 0.3.0.
-    pub(in crate::cluster) async fn own_health(&self, _: &User, _: GetOwnHealth) -> Result<OwnHealth, StatusError> {
-        Ok(self.health().await)
-    }
-
     /// Responds to another master.
-    pub(in crate::cluster) async fn own_report(
-        &self,
-        _: &User,
-        request: GetOwnReport,
-    ) -> Result<OwnReport, StatusError> {
-        Ok(if request.findings { self.local_report().await } else { OwnReport::new(self.health().await, None) })
+    pub(in crate::cluster) async fn own_report(&self, _: &User, _: GetOwnReport) -> Result<OwnReport, StatusError> {
+        Ok(self.local_report().await)
     }
 
     async fn local_report(&self) -> OwnReport {
@@ -166,8 +152,8 @@ impl ClusterPaths {
         let mut masters = self.store.members();
         masters.retain(|master| master.role != MemberRole::Witness);
         let own = masters.iter().find(|master| master.id == self.store.id()).filter(|_| masters.len() > 1);
-        let (health, mut findings, webhooks) = tokio::join!(
-            self.health(),
+        let (backups, mut findings, webhooks) = tokio::join!(
+            self.backup_health(),
             self.reporting.agents.findings(&self.nodes, own, &snapshot, now),
             self.pipeline.failing_webhooks(),
         );
@@ -175,22 +161,22 @@ impl ClusterPaths {
         if let Some(server) = self.reporting.api.get().and_then(Weak::upgrade) {
             findings.extend(server.users_at_limit().iter().map(|(limit, user)| api::of_user(limit, user)));
         }
-        if self.settings.master.ceph.is_some() {
+        if self.config.volumes.ceph.is_some() {
             findings.extend(barque_ceph_volumes::health::master_finding());
             findings.extend(barque_process::blocking::in_place(|| {
                 barque_ceph_volumes::health::master_key_finding(&snapshot)
             }));
         }
-        OwnReport::new(health, Some(findings))
+        OwnReport { certificates: self.certificate_report(), backups, findings }
     }
 
-    async fn health(&self) -> OwnHealth {
+    fn certificate_report(&self) -> CertificateReport {
         let mut certificates =
             CertificatesPage::new(self.config.clone(), self.agents.clone(), self.world.clone()).describe();
         if certificates.agents.len() > MAX_AGENTS {
             certificates.agents.retain(|it| it["daysLeft"].as_i64().is_none_or(|days| days <= expiry::NOTICE_DAYS));
         }
-        OwnHealth { certificates, backups: self.backup_health().await }
+        certificates
     }
 
     /// A directory that hangs takes one thread, however often it is checked, and hides no other finding.
@@ -228,13 +214,5 @@ mod tests {
         let problems: Vec<_> = found.iter().map(|it| it.problem.as_str()).collect();
         assert_eq!(problems, ["broken: a, b (seen by m1, m3)", "broken (seen by m2)"]);
         assert_eq!((found[0].severity, found[0].since.as_deref()), (Severity::Critical, Some(early)));
-    }
-
-    #[test]
-    fn the_report_of_an_old_master_does_not_say_that_all_is_well() {
-        let certificates =
-            json!({"answeredBy": "m1", "certificates": [], "agents": [], "witnesses": [], "keys": [], "signs": true});
-        let report: OwnReport = serde_json::from_value(json!({"certificates": certificates, "backups": null})).unwrap();
-        assert_eq!((report.health.certificates.answered_by.as_str(), report.findings), ("m1", None));
     }
 }

@@ -6,7 +6,6 @@ mod api;
 mod certificates;
 mod clear_text;
 mod conditions;
-mod exemptions;
 mod failover;
 mod handshakes;
 mod lines;
@@ -17,6 +16,7 @@ mod metric;
 mod mounts;
 mod nodes;
 mod placement;
+mod recovery_key;
 mod workloads;
 
 use barque_admin::findings::Severity::{self, Critical, Info, Warning};
@@ -32,6 +32,7 @@ pub(super) use self::maintenance::excuse_reboots;
 pub(super) use self::masters::Reporting;
 pub(super) use self::members::of_members;
 pub use self::metric::FindingsMetric;
+pub(super) use self::recovery_key::record_export;
 use super::network::FaultKind;
 use super::{ClusterPaths, duplicates, links};
 
@@ -151,6 +152,7 @@ impl ClusterPaths {
             health.summary.entry(Area::Nodes).or_default().push_str("; this is from before the quorum was lost");
         }
         health.findings.extend(members::of_versions(status));
+        health.findings.extend(nodes::of_old_agents(&snapshot));
         health.findings.extend(members::of_cpu(&self.store.recent_survey()));
         let faults = match network {
             Ok((network, faults)) => {
@@ -173,6 +175,10 @@ impl ClusterPaths {
         let (summary, findings) = barque_volume_backups::findings(&snapshot, &config, now);
         health.summary.extend(summary.map(|line| (Area::VolumeBackups, line)));
         health.findings.extend(findings);
+        match recovery_key::finding(&snapshot) {
+            Ok(finding) => health.findings.extend(finding),
+            Err(error) => health.findings.push(undecodable(Area::Backups, &error)),
+        }
         match former {
             Ok(running) => health.findings.extend(running.into_iter().map(members::of_former)),
             Err(error) => health.findings.push(undecodable(Area::Masters, &error)),
@@ -186,9 +192,6 @@ impl ClusterPaths {
             }
             health.findings.extend(barque_ceph_volumes::health::node_findings(&snapshot, ceph.is_some()));
             health.findings.extend(clear_text::finding(&snapshot, &self.config));
-            if !self.pipeline.has_kubernetes_identities() {
-                health.findings.extend(exemptions::findings(&snapshot));
-            }
             health.findings.extend(mounts::findings(&snapshot));
             health.findings.extend(failover::blocked(&snapshot));
             health.findings.extend(placement::of_stranded_pods(&snapshot, self.world.now()));

@@ -9,6 +9,7 @@ use barque_api::clock;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_controllers::Brake;
+use barque_raft_model::version::{OLDEST_MEMBER, is_too_old};
 use barque_runtime::fencing::is_ready;
 use barque_store::Snapshot;
 
@@ -50,6 +51,19 @@ pub fn of_nodes(snapshot: &Snapshot) -> (String, Option<Finding>) {
         summary.push_str(&format!("; other conditions that are true: {}", abridged(unjudged)));
     }
     (summary, (count > 0).then_some(finding))
+}
+
+/// The nodes whose agents last reported a version that is too old for these masters.
+pub fn of_old_agents(snapshot: &Snapshot) -> Option<Finding> {
+    let old = snapshot.list("nodes", None).filter(|node| {
+        let kubelet = node.text(&["status", "nodeInfo", "kubeletVersion"]);
+        kubelet.split_once("-barque.").is_some_and(|(_, version)| is_too_old(version))
+    });
+    let names: Vec<String> = old.map(|node| node.key().object.name.to_string()).collect();
+    let problem = format!("the agents of {} are older than {OLDEST_MEMBER}", abridged(names.iter().cloned()));
+    let remedy = format!("upgrade them to {OLDEST_MEMBER} first, and then to the masters' version");
+    let finding = Finding::new(Area::Nodes, problem, remedy).coded("AgentTooOld", Severity::Warning);
+    (!names.is_empty()).then(|| finding.shared_by(names))
 }
 
 /// One finding for the nodes that share a fault.
@@ -161,6 +175,17 @@ mod tests {
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].code, "NodeLimitsNotEnforced");
         assert_eq!(found[0].objects, ["a", "c"]);
+    }
+
+    #[test]
+    fn only_barques_own_old_agents_are_too_old() {
+        let mut snapshot = cluster(&[("silent", "True", "")]);
+        assert_eq!(of_old_agents(&snapshot), None);
+        for (name, version) in [("a", "v1.36.0-barque.0.5.0"), ("b", "v1.36.0-barque.0.6.0"), ("c", "v0.1.0")] {
+            let node = json!({"metadata": {"name": name}, "status": {"nodeInfo": {"kubeletVersion": version}}});
+            snapshot.stage(&Op::Put(Key::new("nodes", "", name), Draft::encode(&Object::from_value(node).unwrap())));
+        }
+        assert_eq!(of_old_agents(&snapshot).unwrap().problem, "the agents of a are older than 0.6.0");
     }
 
     #[test]

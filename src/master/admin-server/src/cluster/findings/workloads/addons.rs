@@ -27,7 +27,7 @@ impl Addons {
     pub fn of(config: &ServerConfig) -> Self {
         let runs = |duty: &str| switched_off(&config.duties).is_ok_and(|off| !off.contains(duty));
         Self {
-            ingress: config.ingress.is_enabled(config.defaults) && runs("ingress"),
+            ingress: config.ingress.is_enabled() && runs("ingress"),
             load_balancers: config.serves_load_balancers() && runs("service-lb-controller"),
         }
     }

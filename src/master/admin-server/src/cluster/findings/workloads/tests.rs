@@ -338,10 +338,8 @@ fn an_ingress_counts_as_refused_only_once_its_guard_exists() {
     cluster.put("deployments.apps", "kube-system/traefik", addon);
     cluster.put(ingresses, "shop/admin", json!({"metadata": {"annotations": {"ingress.kubernetes.io/auth-url": "u"}}}));
     let mut health = cluster.check(0, "IngressUnprotected|");
-    for (generation, is_advisory) in [(5, true), (6, false)] {
-        health.mark_advisory(generation);
-        assert_eq!(health.findings[0].advisory, is_advisory);
-    }
+    health.mark_advisory();
+    assert!(!health.findings[0].advisory);
     let mut guards = barque_runtime::ingress::Addon::of(&cluster.0).map(|it| it.guards(it.routes()[0])).unwrap();
     cluster.put(ingresses, "kube-system/guard", guards.remove(0).1);
     cluster.check(0, "IngressRefused|");
@@ -391,10 +389,8 @@ fn a_cron_job_is_reported_from_its_second_failure_until_a_success() {
         let mut health = cluster.check(3 * 3_600, if expected.is_some() { "|CronJobFailing" } else { "|" });
         let Some(detail) = expected else { continue };
         assert!(health.applications[0].problem.ends_with(detail), "{health:#?}");
-        for (generation, is_advisory) in [(5, true), (6, false)] {
-            health.mark_advisory(generation);
-            assert_eq!(health.applications[0].advisory, is_advisory);
-        }
+        health.mark_advisory();
+        assert!(!health.applications[0].advisory);
     }
 }
 
