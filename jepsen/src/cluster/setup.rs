@@ -156,6 +156,8 @@ impl Cluster {
             config["nodeName"] = json!(self.node(name));
             config["labels"] = json!({RUNS: "containers"});
             config["runtime"] = json!({"docker": {}});
+            // The agent would install its shim on this machine.
+            config["mountNamespaces"] = json!(false);
         } else {
             config["nodeName"] = json!("sim");
             config["labels"] = json!({RUNS: "nothing"});

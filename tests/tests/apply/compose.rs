@@ -3,7 +3,7 @@
 use barque_tests::hosts::Role::{MasterAndNode, Node, Outside};
 use barque_tests::hosts::{Hosts, Plan};
 use barque_tests::wait::{DEADLINE, eventually_by_command};
-use barque_tests::{Cluster, Options, data, eventually, process};
+use barque_tests::{Cluster, Options, Suite, data, eventually, process};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -54,9 +54,17 @@ async fn a_compose_application_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_job_of_a_changed_task_goes_with_its_revision() {
+async fn projects_are_updated_safely() {
     let cluster = Cluster::start(Options::simulated(1)).await;
     cluster.await_nodes(1).await;
+    let mut suite = Suite::new();
+    suite.case("replaced jobs", the_job_of_a_changed_task_goes_with_its_revision(&cluster)).await;
+    suite.case("open ports", an_apply_names_the_ports_and_routes_that_stay_open(&cluster)).await;
+    suite.case("failed migration", a_failed_migration_leaves_the_old_version_and_is_retried(&cluster)).await;
+    suite.finish();
+}
+
+async fn the_job_of_a_changed_task_goes_with_its_revision(cluster: &Cluster) {
     let client = cluster.client();
     let deploy = async |version: u32| {
         let task = json!({
@@ -64,16 +72,16 @@ async fn the_job_of_a_changed_task_goes_with_its_revision() {
             "deploy": {"mode": "replicated-job"},
             "annotations": {"simulated.barque.io/run-seconds": "0"},
         });
-        let file = json!({"name": "shop", "services": {"migrate": task}});
-        let (is_applied, stderr) = apply_compose(&cluster, &file, &[]).await;
+        let file = json!({"name": "tasks", "services": {"migrate": task}});
+        let (is_applied, stderr) = apply_compose(cluster, &file, &[]).await;
         assert!(is_applied, "{stderr}");
     };
     let items = async |path: &str| client.get(path).await.unwrap().expect(200).json()["items"].take();
-    let history = "/barque/v1/releases/shop/shop";
+    let history = "/barque/v1/releases/tasks/tasks";
     for version in 1..=13 {
         deploy(version).await;
     }
-    for path in [history, "/apis/batch/v1/namespaces/shop/jobs", "/api/v1/namespaces/shop/pods"] {
+    for path in [history, "/apis/batch/v1/namespaces/tasks/jobs", "/api/v1/namespaces/tasks/pods"] {
         eventually(&format!("{path} lists ten"), || async {
             let count = items(path).await.as_array().unwrap().len();
             if count == 10 { Ok(()) } else { Err(count) }
@@ -87,14 +95,11 @@ async fn the_job_of_a_changed_task_goes_with_its_revision() {
 }
 
 /// Keeps out a port or route that stayed open, without a word, after the file had lost it.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_apply_names_the_ports_and_routes_that_stay_open() {
-    let cluster = Cluster::start(Options::simulated(1)).await;
-    cluster.await_nodes(1).await;
+async fn an_apply_names_the_ports_and_routes_that_stay_open(cluster: &Cluster) {
     let left_open = async |mut web: Value, flags: &[&str]| {
         web["image"] = json!("shop:1");
-        let file = json!({"name": "shop", "services": {"web": web}});
-        let (is_applied, stderr) = apply_compose(&cluster, &file, &[&["--skip-image-check"], flags].concat()).await;
+        let file = json!({"name": "ports", "services": {"web": web}});
+        let (is_applied, stderr) = apply_compose(cluster, &file, &[&["--skip-image-check"], flags].concat()).await;
         assert!(is_applied, "{stderr}");
         stderr.lines().find_map(|line| Some(line.split_once("stay open until you pass --prune: ")?.1.to_owned()))
     };
@@ -113,10 +118,7 @@ async fn an_apply_names_the_ports_and_routes_that_stay_open() {
 }
 
 /// Keeps out a service with a volume that was stopped for a migration, and stayed down when that failed.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_failed_migration_leaves_the_old_version_and_is_retried() {
-    let cluster = Cluster::start(Options::simulated(1)).await;
-    cluster.await_nodes(1).await;
+async fn a_failed_migration_leaves_the_old_version_and_is_retried(cluster: &Cluster) {
     let client = cluster.client();
     let deploy = async |version: u32, code: &str, volumes: &[&str]| {
         let image = format!("shop:{version}");
@@ -127,7 +129,7 @@ async fn a_failed_migration_leaves_the_old_version_and_is_retried() {
             "web": {"image": image, "x-image-volumes": false, "depends_on": awaits, "volumes": ["uploads:/uploads"]},
         });
         let file = json!({"name": "shop", "services": services, "volumes": {"uploads": {}}});
-        apply_compose(&cluster, &file, &["--skip-image-check"]).await
+        apply_compose(cluster, &file, &["--skip-image-check"]).await
     };
     let get = async |path: &str| client.get(path).await.unwrap().expect(200).json();
     let web = async || get("/apis/apps/v1/namespaces/shop/deployments/web").await["spec"].take();

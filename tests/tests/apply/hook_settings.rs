@@ -1,6 +1,6 @@
 //! A rollback restores the hooks that are ConfigMaps or Secrets.
 
-use barque_tests::{Client, Cluster, Options};
+use barque_tests::{Client, Cluster};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -31,9 +31,7 @@ async fn roll_back(client: &Client, namespace: &str, release: &str, revision: u8
     find(client, &format!("{namespace}/configmaps/settings")).await.unwrap()["data"]["value"].take()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rollback_restores_what_hooks_have_set() {
-    let cluster = Cluster::start(Options { masters: 1, ..Options::default() }).await;
+pub async fn a_rollback_restores_what_hooks_have_set(cluster: &Cluster) {
     let namespace = &cluster.namespace("hooks").await;
     let client = &cluster.client_of(&cluster.leader().await);
     upgrade(client, namespace, 1, "good").await;

@@ -39,6 +39,7 @@ async fn objects_are_applied_together_or_not_at_all() {
     suite.case("audit", access::audit(&cluster)).await;
     suite.case("manifests", command::manifests(&cluster)).await;
     suite.case("compose", command::compose(&cluster)).await;
+    suite.case("hook settings", hook_settings::a_rollback_restores_what_hooks_have_set(&cluster)).await;
     suite.finish();
 }
 

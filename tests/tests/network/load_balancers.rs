@@ -172,19 +172,16 @@ async fn services_are_served_at_node_addresses_unless_they_clash_or_are_anothers
         assert!(report.contains(line), "{line}\n{report}");
     }
 
-    // A leader that has not opted in neither assigns nor removes addresses. A virtual IP for the API can be added.
+    // A virtual IP for the API can be added.
     let vip = spare(&hosts, 200);
     hosts.kill("h1", Daemon::Master).await;
-    hosts.configure("h1", Daemon::Master, &format!("{{defaults: null, vip: {vip}}}"));
+    hosts.configure("h1", Daemon::Master, &format!("vip: {vip}"));
     hosts.start("h1", Daemon::Master);
     until(&hosts, "h3", &format!("kubectl --server https://{vip}:6443 --request-timeout 5s get nodes")).await;
     hosts.master_ready("h1").await;
-    balancer(&hosts, "late", 8100, json!({})).await;
-    until(&hosts, "h3", "kubectl get endpointslices -o name | grep /late-").await;
-    shows(&hosts, "late", &[]).await;
     until(&hosts, "h3", &format!("kubectl get service port-8000 | grep -F {}", nodes[0])).await;
 
-    // Switching it off removes them.
+    // Switching load balancers off removes their addresses.
     hosts.kill("h1", Daemon::Master).await;
     hosts.configure("h1", Daemon::Master, "{loadBalancers: {enabled: false}}");
     hosts.start("h1", Daemon::Master);

@@ -6,14 +6,13 @@ use std::path::Path;
 
 use barque_tests::ports::PortRange;
 use barque_tests::s3::{CREDENTIALS, S3Server};
+use barque_tests::site::assert_has;
 use barque_tests::wait::{DEADLINE, eventually_by_command};
 use barque_tests::{Cluster, Options, data, eventually, process};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::Instant;
-
-use barque_tests::site::assert_has;
 
 /// Runs `barque cluster ...`. Returns whether it succeeded, and its standard output and error.
 async fn run(cluster: &Cluster, line: &str) -> (bool, String, String) {
@@ -177,23 +176,20 @@ async fn backups_reach_the_bucket_and_its_failures_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_clusters_take_sealed_backups_and_older_ones_opt_in() {
-    let single = || Options { masters: 1, ..Options::default() };
-    let new = Cluster::start(single()).await;
-    let directory = new.member("m1").data_dir.join("backups");
-    fs::copy(directory.join(await_backup(&directory).await), new.scratch().join("scheduled")).unwrap();
-    let key = until(&new, "recovery-key", true, "barque-recovery-").await;
-    until(&new, &format!("backup verify scheduled --recovery-key {}", key.trim()), true, "decrypts them").await;
-    drop(new);
+async fn a_cluster_takes_sealed_backups_unasked() {
+    let cluster = Cluster::start(Options { masters: 1, ..Options::default() }).await;
+    let directory = cluster.member("m1").data_dir.join("backups");
+    fs::copy(directory.join(await_backup(&directory).await), cluster.scratch().join("scheduled")).unwrap();
+    let key = until(&cluster, "recovery-key", true, "barque-recovery-").await;
+    assert_eq!(until(&cluster, "recovery-key", true, "").await, key);
+    let verify = |file: &str| format!("backup verify {file} --recovery-key {}", key.trim());
+    until(&cluster, &verify("scheduled"), true, "decrypts them").await;
+    until(&cluster, "backup --to manual", true, "you need the recovery key").await;
+    until(&cluster, &verify("manual"), true, "decrypts them").await;
 
-    let old = Cluster::start(single().config("defaults: 2")).await;
-    until(&old, "backup --to before", true, "pki/encryption.keys").await;
-    assert_has(&until(&old, "backup list", true, "not scheduled").await, "no recovery key");
-    let key = until(&old, "recovery-key", true, "barque-recovery-").await;
-    assert_eq!(until(&old, "recovery-key", true, "").await, key);
-    until(&old, "backup --to after", true, "you need the recovery key").await;
-    until(&old, &format!("backup verify after --recovery-key {}", key.trim()), true, "decrypts them").await;
-    until(&old, &format!("backup verify before --recovery-key {}", key.trim()), false, "without a recovery key").await;
-    let for_old_clients = old.client().get("/barque/v1/backup").await.unwrap().expect(200);
-    assert!(for_old_clients.body.starts_with(b"BARQUE-BACKUP-1\n"));
+    // A request that names no format gets the first.
+    let unsealed = cluster.client().get("/barque/v1/backup").await.unwrap().expect(200);
+    assert!(unsealed.body.starts_with(b"BARQUE-BACKUP-1\n"));
+    fs::write(cluster.scratch().join("unsealed"), &unsealed.body).unwrap();
+    until(&cluster, &verify("unsealed"), false, "without a recovery key").await;
 }

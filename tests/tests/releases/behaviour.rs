@@ -21,6 +21,21 @@ const DEFAULT: &str = "/api/v1/namespaces/default";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const TRAEFIK: &str = "/apis/apps/v1/namespaces/kube-system/deployments/traefik";
 
+/// What shows only with Docker or a bucket, where the tests of new clusters check it.
+const IN_EFFECT: [(&str, &str); 11] = [
+    ("backup.volumes.verifyEveryMinutes", "1440"),
+    ("failover.drainUnfitMasters", "true"),
+    ("failover.rebalance", "true"),
+    ("failover.replacePods", "true"),
+    ("failover.replaceStuckPods", "true"),
+    ("failover.resetConnections", "true"),
+    ("failover.terminationDelayMs", "2000"),
+    ("images.backUp", "true"),
+    ("images.collectGarbage", "true"),
+    ("images.copyBetweenNodes", "true"),
+    ("nodes.mountNamespaces", "true"),
+];
+
 /// What a release turned on in the clusters that it created.
 #[derive(Clone, Copy)]
 struct Created {
@@ -233,11 +248,8 @@ async fn a_network_policy_is_refused(client: &Client) {
     let node = json!({"metadata": {"name": "bridged"}, "status": {"conditions": [condition]}});
     create(client, "/api/v1/nodes", &node).await;
     let policy = json!({"metadata": {"name": "deny"}, "spec": {"podSelector": {}}});
-    let _ = client
-        .post("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy)
-        .await
-        .unwrap()
-        .expect(403);
+    let response = client.post("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", &policy).await.unwrap();
+    assert!(response.expect(403).text().contains("would not be enforced"));
 }
 
 async fn only_what_was_on_is_on(client: &Client, created: Created) {
@@ -253,4 +265,14 @@ async fn only_what_was_on_is_on(client: &Client, created: Created) {
     await_object(client, "/barque/v1/images/defaults", "pins, and opens no address", is_as_created).await;
     let flags = flags(client).await.unwrap();
     assert_eq!(flags["upgrades.enabled"] == "true", created.upgrades, "{flags}");
+    for (option, value) in IN_EFFECT {
+        assert_eq!(flags[option], value, "{option}");
+    }
+
+    // For masters that join later, whose files do not imply it.
+    let is_recorded = |config: &Value| {
+        let settings = &config["versions"][0]["settings"];
+        ["ingress", "loadBalancers"].iter().all(|section| (settings[section]["enabled"] == true) == created.networking)
+    };
+    await_object(client, "/barque/v1/cluster/config", "records what was on", is_recorded).await;
 }

@@ -126,9 +126,12 @@ impl Fixture {
         Self { master, expected }
     }
 
-    /// Without controllers, which would change objects.
+    /// Without controllers, which would change objects. What `defaults` implies is overridden, or the master would
+    /// record it in a new version of the settings.
     async fn start(&self, more: &str) -> Child {
-        self.master.start(&format!("--set duties=[sessions] {more}")).await
+        self.master
+            .start(&format!("--set duties=[sessions],ingress.enabled=false,loadBalancers.enabled=false {more}"))
+            .await
     }
 
     async fn get(&self, path: &str) -> Value {

@@ -18,7 +18,7 @@ const OWN: &str = "address-of adopted all-ports avoid-dead-nodes backup backup-a
     completed-jobs dependencies-met depends-on dns-names health-timeout image image-volume inspect-image load-balancer-ips \
     load-balancer-pool populate populate-from replacement restart rollback-on-failure run-first single stable-for unique \
     one-off internal restarted-at schedule-changed user volumes-of volumes-on will-be-replaced workload account-expires \
-    configuration restart-on-change hook-run former-hook shared-paths inputs pinned-images writers shares-data \
+    configuration restart-on-change hook-run deferred-pin shared-paths inputs pinned-images writers shares-data \
     created-for created-for-namespace \
     backup-ignore backup-min-percent backup-verify-every restore-command move-to rebalance replaces \
     failed-move import move-cause move-undone serving-since sources unknown-keys init host-gateway copied dump-trial";
