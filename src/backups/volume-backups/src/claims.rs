@@ -17,6 +17,7 @@ use barque_store::{Op, Precondition, Snapshot};
 
 use crate::inventory::INVENTORIES;
 use crate::lineage::{Choice, Corruption, Entry, Lineage, Location, Retention, Unloaded, Verdict};
+use crate::migrate;
 use crate::policy::Policy;
 use crate::record::{MAX_BACKUPS, RECORDS, Record};
 use crate::state::{Load, STATES, State};
@@ -59,7 +60,7 @@ pub enum Unavailable {
     #[error("its node {0} is not ready")]
     NotReady(String),
     #[error("the agent of its node {0} is too old or simulated")]
-    TooOld(String),
+    Unsupported(String),
 }
 
 /// Sorted by repository, and so by namespace and name.
@@ -70,7 +71,7 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
             repository: repository.to_owned(),
             object: None,
             volume: None,
-            policy: Policy::of(config, &history, objects),
+            policy: Policy::of(config, objects),
             record: RECORDS.get(snapshot, repository)?.unwrap_or_default(),
             state: STATES.get(snapshot, repository)?.unwrap_or_default(),
             history: Arc::clone(&history),
@@ -82,7 +83,7 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
             is_leaving: false,
             revision: snapshot.revision().0,
         };
-        claim.adopt_record();
+        migrate::record(&mut claim);
         Ok(claim)
     };
     let mut found = BTreeMap::new();
@@ -173,17 +174,6 @@ pub fn pods_with_claims(snapshot: &Snapshot, namespace: &str) -> Vec<Arc<Object>
 
 /// Its records, and the changes to them that several modules make.
 impl Claim {
-    /// Takes in what a master of 0.3.0 has recorded, before an upgrade or during it.
-    fn adopt_record(&mut self) {
-        let (listed, lineage) = (&self.record.backups, &mut self.state.lineage);
-        if lineage.own().take(MAX_BACKUPS).map(Entry::id).ne(listed.iter().map(|backup| backup.id.as_str())) {
-            lineage.adopt(listed, self.policy.min_percent);
-            lineage
-                .drop_missing(Location::FIRST, |id| listed.len() >= MAX_BACKUPS || listed.iter().any(|it| it.id == id));
-            lineage.serial += 1;
-        }
-    }
-
     pub fn differs_from(&self, before: &Self) -> bool {
         self.record != before.record || self.state != before.state
     }
@@ -528,22 +518,11 @@ pub fn has_backup_commands(pod: &Object) -> bool {
 pub fn check_node(snapshot: &Snapshot, name: &str) -> Result<(), Unavailable> {
     match snapshot.find("nodes", "", name).filter(|node| is_ready(node)) {
         None => Err(Unavailable::NotReady(name.to_owned())),
-        Some(node) if node.object_once().label(volume_restore::NODE_LABEL).is_none() => {
-            Err(Unavailable::TooOld(name.to_owned()))
+        Some(node) if node.object_once().label(volume_dumps::NODE_LABEL).is_none() => {
+            Err(Unavailable::Unsupported(name.to_owned()))
         }
         Some(_) => Ok(()),
     }
-}
-
-/// Whether a node's agent is newer than 0.3.0.
-pub fn has_jobs(snapshot: &Snapshot, name: &str) -> bool {
-    snapshot.find("nodes", "", name).is_some_and(|node| node.object_once().label(volume_dumps::NODE_LABEL).is_some())
-}
-
-/// Whether a node can be given a job that only those know.
-pub fn check_jobs(snapshot: &Snapshot, name: &str) -> Result<(), Unavailable> {
-    check_node(snapshot, name)?;
-    if has_jobs(snapshot, name) { Ok(()) } else { Err(Unavailable::TooOld(name.to_owned())) }
 }
 
 /// A subcommand of `barque volume` for the claim.

@@ -10,7 +10,7 @@ use barque_proto::v1::{
 };
 use barque_store::Snapshot;
 
-use crate::claims::{Claim, Unavailable, has_jobs};
+use crate::claims::Claim;
 use crate::copies::expiry;
 use crate::copies::nodes::identity_message;
 use crate::inventory::INVENTORIES;
@@ -67,15 +67,18 @@ fn restored_file(claim: &Claim) -> String {
 
 /// What a restore on this node needs to know about copies.
 pub fn restore_copies(snapshot: &Snapshot, claims: &[Claim], claim: &Claim, node: &str) -> RestoreCopies {
-    let mut copies = RestoreCopies::default();
-    copies.current = claim.current_copy().map(|current| identity_message(&current.identity));
-    copies.claim = format!("{}/{}", claim.namespace(), claim.name());
     // An undecodable inventory, which is a finding, lets nothing be deleted.
-    if let Ok(Some(inventory)) = INVENTORIES.get(snapshot, node) {
-        copies.expendable =
-            expiry::expendable(claims, &inventory).map(|it| format!("{}/{}", it.volume, it.id())).collect();
+    let expendable = match INVENTORIES.get(snapshot, node) {
+        Ok(Some(inventory)) => {
+            expiry::expendable(claims, &inventory).map(|it| format!("{}/{}", it.volume, it.id())).collect()
+        }
+        _ => Vec::new(),
+    };
+    RestoreCopies {
+        current: claim.current_copy().map(|current| identity_message(&current.identity)),
+        claim: format!("{}/{}", claim.namespace(), claim.name()),
+        expendable,
     }
-    copies
 }
 
 /// A claim has one job at a time.
@@ -104,15 +107,6 @@ pub fn of(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Option<Job> {
     Some(Job::new(format!("{}-{}", task.id, task.locations.len()), &task.node, Some(repository), Kind::Verify(verify)))
 }
 
-/// An agent of 0.3.0 removes backups by their order. That is right only for one line without doubts, and the one
-/// before the new backup must stay until that has been judged.
-fn keep_for_old_agent(claim: &Claim) -> u64 {
-    let (rule, lineage) = (claim.retention(), &claim.state.lineage);
-    let is_plain = lineage.entries.iter().all(Entry::is_good) && lineage.left_behind().next().is_none();
-    let is_held = rule.is_held || lineage.holds_retention() || claim.current().is_none() || !rule.needed.is_empty();
-    if is_plain && !is_held { rule.keep.max(2) } else { 0 }
-}
-
 fn take(snapshot: &Snapshot, claim: &Claim, volume: &Object, task: &Task) -> Job {
     let (lineage, target, mut take) = (&claim.state.lineage, claim.target(), TakeJob::default());
     let failed = claim.state.attempts.len().saturating_sub(1);
@@ -124,19 +118,16 @@ fn take(snapshot: &Snapshot, claim: &Claim, volume: &Object, task: &Task) -> Job
     let work = TakeVolumeBackup {
         claim_uid: task.claim_uid.clone(),
         time: task.started,
-        keep: if has_jobs(snapshot, &task.node) { 0 } else { keep_for_old_agent(claim) },
-        keep_days: claim.policy.keep_days,
         max_output_bytes: max_output_bytes(volume),
     };
-    // A leader of 0.3.0 would mean the first repository by the same task, so the node must begin anew after a handover.
+    // The id names the repository, so that the node begins anew if that changes.
     let job = Job::new(target.folder(&task.id), &task.node, Some((claim.repository.clone(), target)), Kind::Take(take));
     Job { work: Some(Work::Take(work)), obstacle: (!claim.has_inherited()).then(|| for_catalog(claim)), ..job }
 }
 
 /// It waits for the catalog, which must never name a backup that is gone.
 fn prune(claim: &Claim, task: &Task) -> Job {
-    let mut prune = PruneJob::default();
-    prune.backups.clone_from(&claim.state.lineage.doomed);
+    let prune = PruneJob { backups: claim.state.lineage.doomed.clone() };
     let repository = Some((claim.repository.clone(), claim.target()));
     let job = Job::new(format!("{}-prune", task.id), &task.node, repository, Kind::Prune(prune));
     Job { obstacle: (!claim.is_published()).then(|| for_catalog(claim)), ..job }
@@ -162,17 +153,13 @@ fn restore(snapshot: &Snapshot, claims: &[Claim], claim: &Claim, restore: &Resto
         Some(entry) => (repository_of(claim, entry), entry.id(), None),
         None => ((name.to_owned(), Location::FIRST), id, restore.of_claim.clone()),
     };
-    let mut options = RestoreJob::default();
-    options.leave_empty = prepared.is_some_and(|prepared| prepared.leaves_empty);
+    let options = RestoreJob { leave_empty: prepared.is_some_and(|prepared| prepared.leaves_empty) };
     // By the time of the switch, the node has its copy.
     let unread = prepared.and_then(|prepared| prepared.entry.as_ref()).filter(|_| mode != Mode::Replace);
     let elsewhere = unread.and_then(|entry| relocation::obstacle_now(claims, claim, entry));
     let obstacle = match restores::awaited(claims, claim, restore) {
         _ if elsewhere.is_some() => elsewhere.map(Obstacle::Failure),
         _ if reader.is_err() => reader.as_ref().err().map(|why| Obstacle::Failure(why.to_string())),
-        _ if options.leave_empty && !has_jobs(snapshot, node) => {
-            Some(Obstacle::Failure(Unavailable::TooOld(node.to_owned()).to_string()))
-        }
         // The node would take the newest, of which nothing says that it is good.
         None if prepared.is_some() && backup.is_empty() && name == claim.repository && claim.has_only_foreign() => {
             Some(Obstacle::Failure("none of its backups is known to be good; name one".to_owned()))

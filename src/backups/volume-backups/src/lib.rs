@@ -11,6 +11,7 @@ mod inventory;
 mod jobs;
 mod lineage;
 mod loads;
+mod migrate;
 mod placement;
 mod plan;
 mod policy;

@@ -9,7 +9,7 @@ use barque_api::volume_restore::Phase;
 use barque_store::Snapshot;
 use serde_json::Value;
 
-use crate::claims::{Claim, check_jobs};
+use crate::claims::{Claim, check_node};
 use crate::record::message;
 use crate::state::{Load, LoadTask};
 
@@ -58,7 +58,7 @@ pub fn has_failed(claim: &Claim) -> bool {
 pub fn fail(claim: &mut Claim, why: &str, now: i64) {
     let load = &mut claim.state.load;
     (load.task, load.failures, load.failure) = (None, load.failures.saturating_add(1), Some((now, message(why))));
-    // A leader of 0.4.0 has set no limit.
+    // A stored load may have no limit yet.
     let in_place = (!claim.is_local()).then_some(ATTEMPTS);
     if let Some(unloaded) = &mut claim.state.lineage.unloaded {
         unloaded.attempts_left = unloaded.attempts_left.or(in_place).map(|left| left.saturating_sub(1));
@@ -101,7 +101,7 @@ pub fn advance(snapshot: &Snapshot, claim: &mut Claim, now: i64, new_id: impl Fn
     let Some(pod) = pods.iter().find(|pod| has_started(pod, now)) else { return };
     let node = pod.text(&["spec", "nodeName"]);
     pod.uid().clone_into(&mut load.pod_uid);
-    match check_jobs(snapshot, node) {
+    match check_node(snapshot, node) {
         Err(why) if pod.has_condition("Ready", "True") => {
             // Its agent does not keep clients away.
             fail(claim, &why.to_string(), now);

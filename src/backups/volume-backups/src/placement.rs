@@ -126,7 +126,7 @@ pub fn decide(
     decisions
 }
 
-/// How the reason of a [`Decision::Wait`] begins. Masters of 0.4.0 match it.
+/// How the reason of a [`Decision::Wait`] begins.
 const WAITING: &str = "it waits for a machine to take the place";
 /// Or the whole of it.
 const UNSAVED: &str = "its data, or the bind mount that it stands for, was in no backup";

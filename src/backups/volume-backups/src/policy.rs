@@ -4,7 +4,6 @@
 use barque_api::Object;
 use barque_api::cron::go_duration;
 use barque_api::volume_restore::BACKUP;
-use barque_backup::History;
 use barque_config::VolumeBackupsConfig;
 
 const EVERY: &str = "barque.dev/backup-every";
@@ -13,7 +12,6 @@ const KEEP_DAYS: &str = "barque.dev/backup-keep-days";
 const MIN_PERCENT: &str = "barque.dev/backup-min-percent";
 const VERIFY_EVERY: &str = "barque.dev/backup-verify-every";
 const DEFAULT_MIN_PERCENT: u64 = 50;
-const DEFAULT_VERIFY_MINUTES: u64 = 24 * 60;
 const NANOS_PER_MINUTE: i128 = 60_000_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,17 +29,15 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub fn of(config: &VolumeBackupsConfig, history: &History, objects: [Option<&Object>; 2]) -> Self {
+    pub fn of(config: &VolumeBackupsConfig, objects: [Option<&Object>; 2]) -> Self {
         let [namespace, claim] = objects;
-        // Downloads cost money, so a running cluster does not begin them unasked.
-        let verify_minutes = if history.has_early_backups { 0 } else { DEFAULT_VERIFY_MINUTES };
         let mut policy = Self {
             is_wanted: true,
             every_minutes: config.every_minutes,
             keep: config.keep,
             keep_days: config.keep_days,
             min_percent: DEFAULT_MIN_PERCENT,
-            verify_minutes: config.verify_every_minutes.unwrap_or(verify_minutes),
+            verify_minutes: config.verify_minutes(),
             problem: None,
         };
         namespace.inspect(|namespace| policy.read(namespace, "its namespace's"));

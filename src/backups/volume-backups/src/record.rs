@@ -1,4 +1,4 @@
-//! What the cluster remembers of a repository, as masters of 0.3.0 read and write it too.
+//! What the cluster remembers of a repository.
 
 use barque_admin::volume_backups::VolumeBackup;
 use barque_store::tables::{Table, registry};
@@ -13,7 +13,7 @@ const MAX_MESSAGE_CHARS: usize = 600;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Record {
-    /// The newest first. It repeats the lineage, which takes in what such a master adds here.
+    /// The newest first. It repeats the lineage; see [`crate::migrate::record`].
     pub backups: Vec<VolumeBackup>,
     pub task: Option<Task>,
     /// The last one that has ended.

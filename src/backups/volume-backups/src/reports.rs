@@ -8,12 +8,11 @@ use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupJobState, BackupTaskState};
 
 use crate::claims::Claim;
-use crate::inventory;
 use crate::jobs::Job;
 use crate::lineage::{Entry, Listed, Location, Verdict};
 use crate::record::{MAX_BACKUPS, message};
 use crate::state::Load;
-use crate::{loads, restores};
+use crate::{inventory, loads, migrate, restores};
 
 /// A node's words are shown in terminals.
 fn cleaned(listed: &barque_proto::v1::VolumeBackup) -> VolumeBackup {
@@ -86,29 +85,23 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
         return;
     };
     let (location, min_percent) = (claim.target(), claim.policy.min_percent);
-    // Otherwise the agent, or the leader that began the task, is of 0.3.0, and has removed backups by itself.
-    let is_tagged = report.taken_by.contains_key(&new.id);
     if std::mem::take(&mut claim.state.is_unlisted) {
         let earlier: Vec<VolumeBackup> = report.predecessor_backups.iter().take(MAX_BACKUPS).map(cleaned).collect();
-        claim.state.learn(Some(&new.claim_uid), |lineage| lineage.adopt(&earlier, min_percent));
+        migrate::repository(claim, Some(&new.claim_uid), &earlier);
     }
     note_unrestored(claim);
     let missing = drop_missing(claim, location, task);
     let state = &mut claim.state;
-    state.lineage.lost += if is_tagged || others.is_empty() { missing } else { 0 };
+    state.lineage.lost += missing;
     let listed = |backup: &barque_proto::v1::VolumeBackup| {
-        let is_by = |(id, time): &(String, i64)| {
-            report.taken_by.get(&backup.id).map_or(*time == backup.time, |it| it.starts_with(id))
-        };
-        Listed {
-            backup: cleaned(backup),
-            is_ours: backup.time == new.time && !is_tagged || state.attempts.iter().any(is_by),
-        }
+        let taken_by = report.taken_by.get(&backup.id);
+        let is_by = |(id, time): &(String, i64)| taken_by.map_or(*time == backup.time, |task| task.starts_with(id));
+        Listed { backup: cleaned(backup), is_ours: state.attempts.iter().any(is_by) }
     };
     let others: Vec<Listed> = others.iter().map(listed).collect();
     state.lineage.add_unknown(location.epoch, &others);
 
-    let has_file = report.has_restored_file || barque_api::legacy::has_restored_file(&task.message);
+    let has_file = report.has_restored_file;
     let entry = Entry {
         backup: cleaned(new),
         location,
@@ -118,7 +111,7 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
         ..Entry::default()
     };
     // The node has looked for the file only if it knew its name.
-    let has_looked = entry.is_dump() || (is_tagged && state.lineage.current().is_some_and(|it| it.file.is_some()));
+    let has_looked = entry.is_dump() || state.lineage.current().is_some_and(|it| it.file.is_some());
     state.lineage.unloaded.take_if(|unloaded| unloaded.is_in_volume && has_looked && !has_file);
     if !state.lineage.own().any(|known| known.is_at(location)) {
         // What was read back so far was in another repository.
@@ -127,10 +120,8 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
     state.lineage.append(entry, min_percent);
     state.pruning = claim.record.task.as_ref().map(|task| task.id.clone());
     claim.record.warning = (!task.message.is_empty()).then(|| message(&task.message));
-    if is_tagged {
-        let rule = claim.retention();
-        claim.state.lineage.expire(location.epoch, &rule);
-    }
+    let rule = claim.retention();
+    claim.state.lineage.expire(location.epoch, &rule);
 }
 
 /// A backup from before the present volume, of which the cluster knew nothing: it was restored to an earlier time.

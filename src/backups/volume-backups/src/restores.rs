@@ -12,7 +12,7 @@ use barque_proto::v1::backup_task_state::Phase as Reported;
 use barque_proto::v1::{BackupTaskState, Presence};
 use barque_store::Snapshot;
 
-use crate::claims::{Claim, check_node, has_jobs, pods_with_claims};
+use crate::claims::{Claim, check_node, pods_with_claims};
 use crate::lineage::{Choice, Entry, Unloaded};
 use crate::loads;
 use crate::placement::Decision;
@@ -35,8 +35,8 @@ pub fn with(volume: &Object, restore: Option<&Restore>) -> Object {
     )
 }
 
-/// The volume after its restore, with the record of the `copy` that its node has made. An earlier agent names none,
-/// and the replaced copy must not stay current for that: the record then gets `spare_id`, which no directory has.
+/// The volume after its restore, with the record of the `copy` that its node has made. If the node names none,
+/// the replaced copy must still not stay current: the record then gets `spare_id`, which no directory has.
 pub fn ended(volume: &Object, copy: Option<Identity>, spare_id: String) -> Object {
     let (recorded, next) = (Current::of(volume).map(|current| current.identity), with(volume, None));
     let copy = copy.or_else(|| Some(Identity::new(spare_id, [recorded.as_ref()?])));
@@ -219,7 +219,8 @@ pub fn prepare(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Option<P
     if !claim.is_local() {
         return Some(Prepared { key: key(&restore), entry, leaves_empty: true });
     }
-    let node = node_volumes::node(claim.volume.as_ref()?)?;
+    // Not before the volume has a node.
+    node_volumes::node(claim.volume.as_ref()?)?;
     // A database may refuse a directory that is not empty, and its command gets the dump from the bucket.
     let will_load = if claim.users(snapshot).is_empty() {
         claim.has_line() && claim.state.lineage.own().find(|it| it.is_dump()).is_some_and(|it| it.is_loadable)
@@ -227,7 +228,7 @@ pub fn prepare(snapshot: &Snapshot, claims: &[Claim], claim: &Claim) -> Option<P
         !loads::loaders(snapshot, claim).is_empty()
     };
     let leaves_empty = match &entry {
-        Some(entry) => entry.is_dump() && will_load && has_jobs(snapshot, node) && restore.phase != Phase::Switching,
+        Some(entry) => entry.is_dump() && will_load && restore.phase != Phase::Switching,
         None => restore.repository.is_empty(),
     };
     Some(Prepared { key: key(&restore), entry, leaves_empty })

@@ -7,7 +7,7 @@ use barque_api::{Object, node_volumes};
 use barque_store::Snapshot;
 use barque_teams::limits::OLD_BACKUPS;
 
-use crate::claims::{Claim, command, has_backup_commands, has_jobs};
+use crate::claims::{Claim, command, has_backup_commands};
 use crate::copies::switch;
 use crate::record::{MAX_BACKUPS, Task};
 use crate::{loads, restores, verification};
@@ -92,7 +92,7 @@ fn review(snapshot: &Snapshot, claim: &mut Claim) {
     if claim.state.pruning.as_ref() == Some(&task.id) {
         let has_garbage = !claim.state.lineage.doomed.is_empty() || claim.state.attempts.len() > 1;
         // Pruning rewrites what a restore is reading.
-        let prunes = has_garbage && !claim.is_read && has_jobs(snapshot, &task.node);
+        let prunes = has_garbage && !claim.is_read && snapshot.find("nodes", "", &task.node).is_some();
         if !is_valid || (claim.is_published() && !prunes) {
             claim.state.attempts.retain(|_| has_garbage);
             claim.finish_backup();

@@ -1,5 +1,4 @@
-//! What the leader remembers of a claim beside its [record](crate::record). It is a table of its own, because a master
-//! of 0.3.0 would drop new fields of that one.
+//! What the leader remembers of a claim beside its [record](crate::record).
 
 use barque_api::k8s_openapi::api::core::v1::PodSpec;
 use barque_store::tables::{Table, registry};
@@ -20,7 +19,7 @@ pub struct State {
     /// The lineage's serial that the bucket has.
     pub published: u64,
     pub catalog_failure: Option<String>,
-    /// There was no catalog, so the repository of 0.3.0 may have later backups.
+    /// There was no catalog, so the first repository may have later backups; see [`crate::migrate`].
     pub is_unlisted: bool,
     /// A backup that the bucket had of a claim for which the restored cluster knew none.
     pub discovered: Option<String>,
@@ -70,7 +69,7 @@ pub struct VerifyTask {
 pub struct Prepared {
     /// Which restore it is for.
     pub key: String,
-    /// `None` if the cluster knows no such backup. The node then looks for it as 0.3.0 would.
+    /// `None` if the cluster knows no such backup. The node then looks for it in the first repository.
     pub entry: Option<Entry>,
     pub leaves_empty: bool,
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use barque_store::Snapshot;
 
-use crate::claims::{Claim, check_jobs};
+use crate::claims::Claim;
 use crate::lineage::Location;
 use crate::state::VerifyTask;
 
@@ -53,7 +53,7 @@ pub fn advance(
         claim.state.verification.is_requested = false;
         return;
     }
-    let node = claim.node(snapshot).and_then(|node| check_jobs(snapshot, &node).map(|()| node));
+    let node = claim.node(snapshot);
     let state = &mut claim.state.verification;
     match node {
         Ok(node) if busy.insert(node.clone()) => {

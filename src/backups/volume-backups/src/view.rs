@@ -74,6 +74,6 @@ pub fn claim(snapshot: &Snapshot, claim: &Claim, now: i64) -> ClaimBackups {
     shown.has_fallback = has_fallback(snapshot, claim);
     shown.lacks_current_copy = claim.lacks_current_copy();
     shown.is_switching = claim.current_copy().is_some_and(|current| current.from.is_some());
-    view.lineage = Some(shown);
+    view.lineage = shown;
     view
 }

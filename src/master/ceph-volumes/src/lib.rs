@@ -26,7 +26,7 @@ use crate::class::ClassController;
 use crate::provisioner::Provisioner;
 pub use crate::routes::{register, register_images};
 
-/// The leader's duty. `ceph` is from [`Ceph::read`]: a master restarts when the setting changes.
+/// The leader's duty. A master restarts when the setting that `ceph` is from changes.
 pub fn duty(ceph: Option<Ceph>) -> Arc<dyn Duty> {
     Arc::new(CephVolumes { ceph })
 }

@@ -18,8 +18,7 @@ use tracing::{debug, info};
 use super::write;
 use crate::VolumeBackups;
 use crate::claims::{self, VOLUMES};
-use crate::copies::nodes::{self, CallError};
-use crate::copies::{decide, expiry};
+use crate::copies::{decide, expiry, nodes};
 use crate::inventory::{INVENTORIES, Inventories, Inventory};
 
 /// Between two reports of a node that has volumes or copies, and of one that has neither.
@@ -110,11 +109,6 @@ impl<'a> Controller<'a> {
                     let is_stuck = !failures.is_empty() || (is_same && next.revision == known.revision);
                     reported.insert(node.to_owned(), next);
                     (if is_stuck { POLL } else { Duration::ZERO }, if is_empty { EMPTY_PERIOD } else { PERIOD })
-                }
-                Err(CallError::Unsupported) => {
-                    // An agent that was rolled back keeps no inventory up to date.
-                    reported.insert(node.to_owned(), Inventory::default());
-                    (PERIOD, if changed.contains_key(node) { PERIOD } else { EMPTY_PERIOD })
                 }
                 Err(error) => {
                     debug!(node, %error, "cannot list a node's copies of volumes");

@@ -8,13 +8,10 @@ use barque_api::volume_copies::new_id;
 use barque_api::volume_restore::Phase;
 use barque_process::errors::chain;
 use barque_proto::v1::agent_backup_jobs_client::AgentBackupJobsClient;
-use barque_proto::v1::agent_backups_client::AgentBackupsClient;
 use barque_proto::v1::backup_job::Kind;
 use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task_state::Phase as Reported;
-use barque_proto::v1::{
-    BackupJob, BackupJobState, BackupTask, BackupTaskState, SyncBackupJobsRequest, SyncBackupsRequest,
-};
+use barque_proto::v1::{BackupJob, BackupJobState, BackupTask, BackupTaskState, SyncBackupJobsRequest};
 use barque_runtime::{DutyContext, LoopError, Pass, WriteKind};
 use barque_store::Snapshot;
 use futures::future::join_all;
@@ -23,7 +20,7 @@ use tonic::transport::Channel;
 use tracing::info;
 
 use super::{CALL_TIMEOUT, Controller, RETRY_PAUSE, save, write};
-use crate::claims::{Claim, Unavailable, VOLUMES, check_node, has_jobs};
+use crate::claims::{Claim, Unavailable, VOLUMES, check_node};
 use crate::jobs::{self, Job, Obstacle};
 use crate::lineage::Location;
 use crate::repositories::{AccessError, place_for_check, volume_for_node};
@@ -181,22 +178,6 @@ impl Controller<'_> {
     }
 }
 
-/// An agent of 0.3.0 gets the released part of each job.
-async fn call(channel: Channel, is_old: bool, term: u64, jobs: Vec<BackupJob>) -> tonic::Result<Vec<BackupJobState>> {
-    if !is_old {
-        let mut request = SyncBackupJobsRequest::default();
-        (request.term, request.jobs) = (term, jobs);
-        return Ok(AgentBackupJobsClient::new(channel).sync(request).await?.into_inner().states);
-    }
-    let request = SyncBackupsRequest { term, tasks: jobs.into_iter().filter_map(|job| job.task).collect() };
-    let wrap = |task: BackupTaskState| {
-        let mut state = BackupJobState::default();
-        state.task = Some(task);
-        state
-    };
-    Ok(AgentBackupsClient::new(channel).sync(request).await?.into_inner().states.into_iter().map(wrap).collect())
-}
-
 async fn sync(
     master: &VolumeBackups,
     snapshot: &Snapshot,
@@ -212,7 +193,8 @@ async fn sync(
             None => master.nodes.channel(node).await?,
         };
         let count = jobs.len();
-        let mut states = call(channel.clone(), !has_jobs(snapshot, node), term, jobs).await?;
+        let mut agent = AgentBackupJobsClient::new(channel.clone());
+        let mut states = agent.sync(SyncBackupJobsRequest { term, jobs }).await?.into_inner().states;
         for task in states.iter_mut().filter_map(|it| it.task.as_mut()).filter(|it| it.phase() == Reported::Failed) {
             task.message = format!("on {node}: {}", task.message);
         }

@@ -7,7 +7,7 @@ use barque_master_core::nodes::NodeStreams;
 use barque_proto::v1::CopyCommand;
 use barque_proto::v1::copy_command::Action;
 
-use super::nodes::{self, CallError, command, with_identity};
+use super::nodes::{self, command, with_identity};
 use crate::inventory::Copy;
 
 /// Whether the directory on a move's target is the volume's current copy. `None` if no identity says.
@@ -35,14 +35,12 @@ impl<'a> MoveCopies<'a> {
         Self { nodes, volume, moving }
     }
 
-    /// What is in the volume's place after the command. An agent without identities reports nothing.
+    /// What is in the volume's place after the command.
     async fn in_place(&self, node: &str, command: Option<CopyCommand>) -> Result<Option<Copy>, StatusError> {
         let failed =
             |why: &dyn std::fmt::Display| StatusError::new(Reason::ServiceUnavailable, format!("node {node}: {why}"));
-        let report = match nodes::sync(self.nodes, node, nodes::request(Vec::from_iter(command))).await {
-            Err(CallError::Unsupported) => return Ok(None),
-            report => report.map_err(|error| failed(&error))?,
-        };
+        let report = nodes::sync(self.nodes, node, nodes::request(Vec::from_iter(command))).await;
+        let report = report.map_err(|error| failed(&error))?;
         if let Some(why) = report.failures.iter().find(|why| !why.is_empty()) {
             return Err(failed(why));
         }

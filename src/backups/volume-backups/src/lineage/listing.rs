@@ -1,4 +1,4 @@
-//! Brings a lineage into line with what a repository, or a master of 0.3.0, lists.
+//! Brings a lineage into line with what a repository lists.
 
 use barque_admin::volume_backups::VolumeBackup;
 
@@ -27,7 +27,7 @@ impl Lineage {
         self.remove(|entry| entry.is_at(location) && !has(entry.id()))
     }
 
-    fn knows(&self, backup: &VolumeBackup) -> bool {
+    pub fn knows(&self, backup: &VolumeBackup) -> bool {
         self.find(&backup.id).is_some() || self.doomed.contains(&backup.id)
     }
 
@@ -62,14 +62,5 @@ impl Lineage {
     pub fn add_foreign(&mut self, backup: VolumeBackup, location: Location) {
         let position = self.entries.iter().take_while(|entry| entry.backup.time > backup.time).count();
         self.entries.insert(position, Entry { backup, location, verdict: Verdict::Foreign, ..Entry::default() });
-    }
-
-    /// Takes in a list of 0.3.0, the newest first. Each backup that is newer than the known ones counts as the child
-    /// of the one before it.
-    pub fn adopt(&mut self, listed: &[VolumeBackup], min_percent: u64) {
-        let newer: Vec<&VolumeBackup> = listed.iter().take_while(|backup| !self.knows(backup)).collect();
-        for backup in newer.into_iter().rev() {
-            self.append(Entry { backup: backup.clone(), location: Location::FIRST, ..Entry::default() }, min_percent);
-        }
     }
 }

@@ -36,7 +36,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// The only one that 0.3.0 knows, in whichever epoch.
+    /// The first one. Backups without a lineage are there, in whichever epoch.
     pub const FIRST: Self = Self { epoch: 0, generation: 0 };
 
     pub fn folder(self, repository: &str) -> String {

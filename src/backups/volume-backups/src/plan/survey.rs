@@ -11,6 +11,7 @@ use super::decide::{Surveyed, is_lost, wanted};
 use crate::catalog::{self, CatalogError};
 use crate::claims::Claim;
 use crate::lineage::{Lineage, Location};
+use crate::migrate;
 use crate::record::MAX_BACKUPS;
 use crate::repositories::{self, AccessError};
 
@@ -102,8 +103,8 @@ async fn one(request: &PlanRequest, claims: &[Claim], found: &mut Surveyed) -> R
         None => Vec::new(),
     };
     if claim.state.is_unlisted && restic.iter().flat_map(|it| &it.backups).all(|backup| backup.task.is_none()) {
-        let (uid, min_percent) = (claim.uid().map(str::to_owned), claim.policy.min_percent);
-        claim.state.learn(uid.as_deref(), |lineage| lineage.adopt(&listed, min_percent));
+        let uid = claim.uid().map(str::to_owned);
+        migrate::repository(claim, uid.as_deref(), &listed);
     } else {
         // Nothing says whether they are good. They can be restored by their ids.
         found.lacks_catalog = !has_catalog && !listed.is_empty();

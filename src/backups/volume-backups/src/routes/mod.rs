@@ -81,8 +81,7 @@ impl Scope {
             if request.abandon || !has_loader || !self.source(&request.backup)?.1.is_dump() {
                 return Err(refused(restores::ONLY_DUMPS));
             }
-            let node = claim.node(&self.snapshot).and_then(|node| claims::check_jobs(&self.snapshot, &node));
-            node.map_err(|why| refused(format!("no node can load the dump: {why}")))?;
+            claim.node(&self.snapshot).map_err(|why| refused(format!("no node can load the dump: {why}")))?;
         }
         let phase = first_phase(self, claim, volume, request.abandon)?;
         if source.record.is_deleting {
@@ -215,8 +214,7 @@ impl VolumeBackups {
             if claim.is_in_transit() || claim.record.is_deleting {
                 return Err(refused("the claim is being moved or restored, or its backups are being deleted"));
             }
-            let node = claim.node(&scope.snapshot).and_then(|node| claims::check_jobs(&scope.snapshot, &node));
-            node.map_err(|why| refused(format!("no node can read the backups: {why}")))?;
+            claim.node(&scope.snapshot).map_err(|why| refused(format!("no node can read the backups: {why}")))?;
             claim.state.verification.is_requested = true;
             Ok(())
         };

@@ -265,25 +265,22 @@ fn a_claim_keeps_the_backup_that_another_has_as_its_only_one() {
 }
 
 #[test]
-fn members_of_the_last_release_keep_the_line() {
+fn backups_that_only_the_record_lists_join_the_line() {
     let (mut site, _, first) = begin(1, false);
-    let job = |site: &mut Site| {
-        site.cluster.tasks(site.now + HOUR);
-        format!("{:?}", crate::jobs::of(&site.cluster.snapshot, &[], &site.claim()).unwrap().work)
-    };
-    site.cluster.edit("nodes", "", "a", |node| node["metadata"]["labels"] = json!({NODE_LABEL: "true"}));
-    assert!(job(&mut site).contains("keep: 2"), "the agent must leave the backup before the new one");
-
     let mut record = site.claim().record;
     let mut added = record.backups[0].clone();
     (added.id, added.bytes) = ("by-0-3-0".to_owned(), Some(EMPTY));
     record.backups.insert(0, added);
     site.cluster.snapshot.stage(&RECORDS.put("ns/data/ns", &record));
     assert_eq!(site.claim().state.lineage.line().map(Entry::id).collect::<Vec<_>>(), ["by-0-3-0", &first]);
-    assert!(job(&mut site).contains("keep: 0") && site.current() == Some(first));
+    assert_eq!(site.current(), Some(first));
+}
 
+#[test]
+fn backups_are_verified_daily_also_in_a_cluster_without_a_history() {
+    let (mut site, ..) = begin(1, false);
     site.cluster.snapshot.stage(&Op::Delete(History::default().put().key().clone()));
-    assert_eq!(site.claim().policy.verify_minutes, 0, "a running cluster opts in");
+    assert_eq!(site.claim().policy.verify_minutes, 24 * 60);
     site.cluster.config.verify_every_minutes = Some(5);
     assert_eq!(site.claim().policy.verify_minutes, 5);
 }
@@ -326,8 +323,8 @@ fn data_that_a_pod_uses_is_backed_up_opted_out_or_a_finding() {
 fn report(site: &mut Site, phase: Reported, message: &str, seconds: i64) {
     site.cluster.tasks(site.now);
     let job = crate::jobs::of(&site.cluster.snapshot, &site.cluster.all(), &site.claim()).unwrap();
-    let mut state = barque_proto::v1::BackupJobState::default();
-    state.task = Some(BackupTaskState { phase: phase.into(), message: message.to_owned(), backups: Vec::new() });
+    let task = Some(BackupTaskState { phase: phase.into(), message: message.to_owned(), backups: Vec::new() });
+    let state = barque_proto::v1::BackupJobState { task, ..Default::default() };
     site.now += seconds;
     let next = crate::reports::after(&site.claim(), &job, Ok(&state), site.now).unwrap();
     site.change(|claim| *claim = next);

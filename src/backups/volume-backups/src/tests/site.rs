@@ -227,7 +227,6 @@ impl Site {
             |id: &str| repository.snapshots.iter().map(|it| it.backup.clone()).find(|it| it.id == id).ok_or("gone");
         match (&job.kind, &job.work) {
             (Kind::Take(take), Some(Work::Take(options))) => {
-                assert_eq!(options.keep, 0);
                 repository.garbage =
                     if take.prune_first { 0 } else { repository.garbage } + usize::from(fault == Fault::Upload);
                 if fault == Fault::Upload {

@@ -55,8 +55,7 @@ pub fn node_findings(snapshot: &Snapshot, has_setting: bool) -> Vec<Finding> {
         });
         let nodes: Vec<String> = lacking.map(|node| node.key().object.name.to_string()).collect();
         let (kind, names) = (client.name(), abridged(nodes.iter().cloned()));
-        let mut finding = missing(client, &format!("these nodes report no client for {kind} volumes: {names}"));
-        finding.remedy.push_str(", and upgrade agents that are older than the masters");
+        let finding = missing(client, &format!("these nodes report no client for {kind} volumes: {names}"));
         (!nodes.is_empty()).then(|| finding.about(kind).shared_by(&nodes))
     });
     findings.collect()

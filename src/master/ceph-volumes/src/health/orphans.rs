@@ -16,7 +16,7 @@ use barque_store::tables::{DecodeError, Table, registry};
 
 use crate::{adoption, inventory};
 
-/// The claims by `POOL/IMAGE`. Masters of 0.4.0 read only the table's other record.
+/// The claims by `POOL/IMAGE`.
 const ORPHANS: Table<BTreeMap<String, String>> = Table::new(registry::CEPH_HEALTH);
 const NAME: &str = "orphans";
 const PERIOD: Duration = Duration::from_mins(1);
