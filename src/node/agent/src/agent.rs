@@ -25,6 +25,7 @@ use crate::address::Selector;
 use crate::assignments::Assignments;
 use crate::docker::mounts::support::Support;
 use crate::docker::pressure::{Manager, Shutdown};
+use crate::docker::supply::Supply;
 use crate::docker::{self, DockerRuntime};
 use crate::engine::{self, Engine, Site};
 use crate::fencing::Keeper;
@@ -41,8 +42,8 @@ use crate::session::Session;
 use crate::simulated::SimulatedRuntime;
 use crate::state::StateFile;
 use crate::tokens::FromMasters;
-use crate::volumes::{node_local, node_volumes};
-use crate::{hugepages, logs, quantity};
+use crate::volumes::node_volumes;
+use crate::{hugepages, logs, migrate, quantity};
 
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
@@ -176,7 +177,7 @@ async fn run_docker(
         held.objects.clear();
     }
     let volumes = node_volumes::directory(&options.data_dir);
-    if let Err(error) = node_local::adopt(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
+    if let Err(error) = migrate::volume_records(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
         tracing::warn!(%error, "cannot record the existing node-local volumes");
     }
     let mut object =
@@ -213,11 +214,11 @@ async fn run_docker(
     };
     let outbox = Arc::new(Outbox::default());
     let engine = Engine { docker: client.clone(), data_dir: options.data_dir.clone(), world: world.clone() };
-    let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
+    let supply = Supply::new(engine.clone(), Arc::clone(&masters), options, &architecture);
+    let runtime = DockerRuntime::new(engine, site, facts, architecture, supply, Arc::clone(&outbox), shutdown.clone());
     runtime.manage_cgroups(options, &info).await?;
     runtime.mount_namespaces(options.mount_namespaces);
     runtime.take_tokens_from(Arc::new(FromMasters::new(Arc::clone(&masters))));
-    runtime.take_images_from(Arc::clone(&masters), options);
     runtime.encrypt_with(state.key());
     runtime.start_csi(options, &mut object)?;
     runtime.start_devices(options)?;

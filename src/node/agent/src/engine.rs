@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
 use barque_api::world::World;
+use barque_images::keyring::Credentials;
 use barque_network::attachments;
 use barque_process::errors::chain;
 use barque_settings::AgentError;
@@ -40,7 +41,6 @@ use crate::node::address_towards;
 use crate::options::DockerOptions;
 use crate::pods::model::{ContainerRecord, Exit, Limits, Observed, RunState, SandboxRecord};
 use crate::pods::redact::{MARK, redact};
-use crate::pods::registry::Credentials;
 use crate::state::network_directory;
 use crate::volumes::{self, MountOptions};
 

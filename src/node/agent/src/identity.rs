@@ -60,7 +60,7 @@ pub fn is_copy(data_dir: &Path) -> bool {
     stored(&data_dir.join(FILE)).is_some_and(|machine| machine.is_copy)
 }
 
-/// Agents of 0.2.0 and earlier left none. One that cannot be decoded is like no machine.
+/// `None` if no agent has left one. One that cannot be decoded is like no machine.
 fn stored(path: &Path) -> Option<MachineIdentity> {
     std::fs::read(path).ok().map(|text| serde_json::from_slice(&text).unwrap_or_default())
 }

@@ -415,6 +415,9 @@ impl Options {
 }
 
 #[cfg(test)]
+mod file_tests;
+
+#[cfg(test)]
 mod tests {
     use serde_json::json;
 

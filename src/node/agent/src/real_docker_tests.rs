@@ -97,7 +97,9 @@ impl Bench {
         let (outbox, shutdown) = (Arc::new(Outbox::default()), CancellationToken::new());
         let engine = Engine { docker, data_dir: self.dir.path().to_owned(), world: World::system() };
         let architecture = std::env::consts::ARCH.to_owned();
-        let runtime = DockerRuntime::new(engine, site, facts, architecture, Arc::clone(&outbox), shutdown.clone());
+        let supply = crate::docker::supply::Supply::without_masters(&engine);
+        let runtime =
+            DockerRuntime::new(engine, site, facts, architecture, supply, Arc::clone(&outbox), shutdown.clone());
         self.node = Some(Node { runtime, outbox, shutdown });
     }
 

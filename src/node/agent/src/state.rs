@@ -3,8 +3,7 @@
 //!
 //! A running agent appends changes to an encrypted journal. The state file then has only the
 //! cluster, term and fence, and a field that refers to the journal. At a clean stop, the objects
-//! move into the state file. So an earlier release finds all of them or none, never stale ones.
-//! And it drops that field when it writes, so its state is never replaced by an old journal.
+//! move into the state file. A journal to which the state file does not refer is stale.
 
 mod journal;
 mod status;
@@ -28,6 +27,7 @@ use serde_json::value::RawValue;
 pub(crate) use self::writer::Flush;
 use self::writer::{Staged, Step, Writer};
 use crate::assignments::{Assignments, Held, Key};
+use crate::migrate;
 use crate::state_key::StateKey;
 
 /// Version of the file's format.
@@ -154,19 +154,11 @@ impl StateFile {
     pub fn load(&self) -> Result<Assignments, AgentError> {
         let (assignments, is_current) = self.read()?;
         let saved = if is_current { Ok(()) } else { self.save(0, &assignments) };
-        if let Err(error) = saved.and_then(|()| self.encrypt_damaged()) {
+        if let Err(error) = saved.and_then(|()| migrate::damaged_state(&self.path.with_extension("damaged"), &self.key))
+        {
             tracing::error!(error = &error as &dyn std::error::Error, "cannot encrypt the state file");
         }
         Ok(assignments)
-    }
-
-    /// A file of an older agent that was set aside holds Secrets as well.
-    fn encrypt_damaged(&self) -> Result<(), AgentError> {
-        let path = self.path.with_extension("damaged");
-        let is_plain = |text: &Vec<u8>| String::from_utf8_lossy(text).contains(r#""json":"#);
-        let Some(text) = fs::read(&path).ok().filter(is_plain) else { return Ok(()) };
-        self.key.save()?;
-        fs::write(&path, self.key.encrypt(text)).map_err(AgentError::file("write", &path))
     }
 
     /// The assignments, and whether the file can stay as it is.

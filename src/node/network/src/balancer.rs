@@ -8,7 +8,7 @@ use barque_model::load_balancer::condition;
 
 use crate::records::Protocol;
 
-// A condition's message is a released format.
+// A condition's message is a stored format.
 const AT_NODES: &str = "Served at the addresses of nodes";
 const WITHDRAWN: &str = "; not advertised while their nodes fail: ";
 

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::addresses::NodeAddresses;
 
-// A condition's message is a released format.
+// A condition's message is a stored format.
 const KEYS_PREFIX: &str = "keys: ";
 
 /// Resource name of the one [`Settings`] record.

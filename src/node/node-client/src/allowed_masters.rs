@@ -16,7 +16,7 @@ const FILE: &str = "master-ids.json";
 #[derive(Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Allowed {
-    /// Before the first session, and under a leader too old to send ids.
+    /// Before the first session.
     #[default]
     Any,
     Only(Vec<u64>),
@@ -57,12 +57,14 @@ impl AllowedMasters {
         Self { allowed: watch::Sender::new(allowed), is_current: AtomicBool::new(false), file: Mutex::new(Some(path)) }
     }
 
-    /// Takes the ids that the leader sent. An old leader sends none, and would not
-    /// announce new masters either, so the previous list cannot be kept.
+    /// Takes the ids that the leader sent. It sends none if they have not changed.
     pub async fn set(&self, ids: Vec<u64>) {
-        let new = if ids.is_empty() { Allowed::Any } else { Allowed::Only(ids) };
+        if ids.is_empty() {
+            return;
+        }
+        let new = Allowed::Only(ids);
         let is_changed = self.allowed.send_if_modified(|held| std::mem::replace(held, new.clone()) != new);
-        self.is_current.store(new != Allowed::Any, Ordering::Release);
+        self.is_current.store(true, Ordering::Release);
         if !is_changed {
             return;
         }
@@ -128,6 +130,6 @@ mod tests {
         std::fs::write(dir.path().join(FILE), "{").unwrap();
         assert_eq!(admitted(), [false, false], "corrupt");
         open().set(Vec::new()).await;
-        assert_eq!(admitted(), [true, true], "under an old leader");
+        assert_eq!(admitted(), [false, false], "an empty list admits nobody new");
     }
 }

@@ -77,14 +77,13 @@ impl CachedImages for Service {
             server: name.server().to_owned(),
         };
         let logins: Vec<_> = request.logins.into_iter().map(login).collect();
-        let mut response = ResolveImageResponse::default();
-        response.digest = self.runtime.shared.images.resolve(&name, logins).await.map_err(|error| match error {
+        let digest = self.runtime.shared.images.resolve(&name, logins).await.map_err(|error| match error {
             Error::Stalled(limit) => {
                 Status::deadline_exceeded(format!("the registry did not respond within {}s", limit.as_secs()))
             }
             error => Status::failed_precondition(error.to_string()),
         })?;
-        Ok(Response::new(response))
+        Ok(Response::new(ResolveImageResponse { digest }))
     }
 
     async fn save(&self, request: Request<SaveImageRequest>) -> Result<Response<Self::SaveStream>, Status> {
@@ -126,8 +125,7 @@ async fn export(docker: &Docker, id: &str, saves: &Semaphore, sender: mpsc::Send
             Err(_) => return Err(Status::deadline_exceeded("docker save has stalled")),
         };
         while !data.is_empty() {
-            let mut chunk = ImageBytes::default();
-            chunk.data = data.split_to(data.len().min(CHUNK_BYTES));
+            let chunk = ImageBytes { data: data.split_to(data.len().min(CHUNK_BYTES)) };
             sender.send_timeout(chunk, SEND_TIMEOUT).await.map_err(|_| Status::aborted("the image is not read"))?;
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::ImageVolumeSource;
-use barque_images::Lookup;
+use barque_images::{Lookup, Manager as Images};
 use bollard::body_try_stream;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, HostConfig, Mount};
@@ -17,7 +17,6 @@ use futures::TryStreamExt as _;
 use tokio::sync::watch;
 
 use super::create::bind_file;
-use crate::engine::registry::Images;
 use crate::engine::{Engine, labels, message};
 use crate::pods::backoff::Schedule;
 use crate::pods::model::Desired;

@@ -33,7 +33,7 @@ mod stalls;
 mod storage;
 pub(crate) mod storage_report;
 mod streams;
-mod supply;
+pub(crate) mod supply;
 pub mod teardown;
 mod throttle;
 mod usage;
@@ -70,7 +70,7 @@ use crate::api_client::ApiClient;
 use crate::assignments::{Assignments, PodChange, Views};
 use crate::csi::{self, AgentHost};
 pub use crate::engine::labels;
-use crate::engine::{Engine, Site, message, registry};
+use crate::engine::{Engine, Site, message};
 use crate::network::Network;
 use crate::options::Options;
 use crate::outbox::Outbox;
@@ -131,10 +131,16 @@ impl DockerRuntime {
         site: Site,
         facts: Runtime,
         architecture: String,
+        supply: Arc<dyn barque_images::Cluster>,
         outbox: Arc<Outbox>,
         shutdown: CancellationToken,
     ) -> Arc<Self> {
-        let images = Arc::new(registry::Images::new(Arc::new(engine.clone()), &engine.data_dir, &site.docker.images));
+        let images = Arc::new(barque_images::Manager::new(
+            Arc::new(engine.clone()),
+            supply,
+            &engine.data_dir,
+            &site.docker.images,
+        ));
         let site = Arc::new(RwLock::new(site));
         let shared = Shared {
             images: Arc::clone(&images),
@@ -706,7 +712,8 @@ mod tests {
         };
         let shutdown = CancellationToken::new();
         let end = shutdown.clone().drop_guard();
-        (DockerRuntime::new(engine, site, Runtime::default(), String::new(), Arc::default(), shutdown), end)
+        let supply = supply::Supply::without_masters(&engine);
+        (DockerRuntime::new(engine, site, Runtime::default(), String::new(), supply, Arc::default(), shutdown), end)
     }
 
     /// Keeps out containers that are started only to be removed with those of

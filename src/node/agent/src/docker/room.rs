@@ -12,7 +12,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// Stays free above the eviction threshold, for what is written between two looks. At most a twentieth of the disk.
 const MARGIN_BYTES: u64 = 256 << 20;
 
-/// A disk that is too small. A leader of 0.4.0 knows this error by its first words.
+/// A disk that is too small.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoRoom {
     #[error(

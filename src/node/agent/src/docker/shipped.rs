@@ -244,11 +244,7 @@ impl ShippedImages for Service {
         let at = request.into_inner();
         let name: Name = parse(&at.image)?;
         let chunks = self.depot().read(&name, parse(&at.file)?, at.offset).await.map_err(failed)?;
-        let messages = chunks.map_err(failed).map_ok(|data| {
-            let mut bytes = ImageBytes::default();
-            bytes.data = data.into();
-            bytes
-        });
+        let messages = chunks.map_err(failed).map_ok(|data| ImageBytes { data: data.into() });
         Ok(Response::new(messages.boxed()))
     }
 

@@ -98,14 +98,12 @@ impl Reporter {
 fn report(data_dir: &Path, mut volumes: Vec<Mounted>, stalls: Option<&Mutex<Stalls>>) -> io::Result<Report> {
     let (mut storage, table) = (NodeStorage::default(), barque_mounts::mount_table()?);
     storage.clients.extend(Client::all().filter(|it| it.is_installed(has_program)).map(|it| it.name().to_owned()));
-    storage.lacks_aes256k = storage.has(Client::Rbd) && barque_node_plugins::csi::ceph_client_lacks_aes256k();
+    storage.lacks_aes256k = storage.has(Client::Rbd) && barque_ceph::client_lacks_aes256k();
     volumes.extend(stalls::on_nfs(&table));
     let (has_volumes, stalled) = (!volumes.is_empty(), stalls.map(|it| it.lock().check(&volumes, &table)));
     let reports = volumes.into_iter().map(|volume| {
-        let mut mount = MountReport::default();
-        mount.is_stalled = stalled.as_ref().is_some_and(|paths| paths.contains(&volume.path));
-        (mount.pod, mount.secret, mount.credential) = (volume.pod_uid, volume.secret, volume.credential);
-        mount
+        let is_stalled = stalled.as_ref().is_some_and(|paths| paths.contains(&volume.path));
+        MountReport { pod: volume.pod_uid, secret: volume.secret, credential: volume.credential, is_stalled }
     });
     storage.mounts = reports.filter(|mount| mount.secret.is_some() || mount.is_stalled).take(MAX_ENTRIES).collect();
     let short = storage.encode();

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{DockerRuntime, room};
+use super::room;
 use crate::engine::Engine;
 use crate::options::Options;
 
@@ -66,7 +66,8 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>
     timeout(limit, call).await.map_err(|_| SupplyError::Silent(limit))?.map_err(SupplyError::Status)
 }
 
-struct Supply {
+/// See the module.
+pub(crate) struct Supply {
     engine: Engine,
     masters: Arc<Masters>,
     node: String,
@@ -74,36 +75,39 @@ struct Supply {
     eviction: EvictionOptions,
 }
 
-impl DockerRuntime {
-    /// Enables shipped images and copies. Call it before the first Pod arrives.
-    pub(crate) fn take_images_from(&self, masters: Arc<Masters>, options: &Options) {
-        self.shared.images.connect(Arc::new(Supply {
-            engine: self.shared.engine.clone(),
+impl Supply {
+    /// For an engine of that `architecture`, as the engine names it.
+    pub(crate) fn new(engine: Engine, masters: Arc<Masters>, options: &Options, architecture: &str) -> Arc<Self> {
+        Arc::new(Self {
+            engine,
             masters,
             node: options.node_name.clone(),
-            platform: format!("linux/{}", names::architecture(&self.shared.architecture)),
+            platform: format!("linux/{}", names::architecture(architecture)),
             eviction: options.eviction.clone(),
-        }));
+        })
     }
-}
 
-impl Supply {
+    /// One that knows no master.
+    #[cfg(test)]
+    pub(crate) fn without_masters(engine: &Engine) -> Arc<Self> {
+        let masters = Arc::new(Masters::new(barque_node_client::Tls::default(), Vec::new(), 1));
+        Self::new(engine.clone(), masters, &Options::default(), std::env::consts::ARCH)
+    }
+
     fn request(&self, image: String) -> SupplyRequest {
-        let mut request = SupplyRequest::default();
-        request.node_name.clone_from(&self.node);
-        request.image = image;
-        request
+        SupplyRequest { node_name: self.node.clone(), image, ..SupplyRequest::default() }
     }
 
     /// Tries the masters in turn, the leader first, since it is known to be alive. Each gets a new
-    /// connection, so that no heartbeat waits behind an image. `None` if those that respond lack the method.
+    /// connection, so that no heartbeat waits behind an image. `None` if those that respond have the method turned off.
     async fn ask<T, F>(&self, call: impl Fn(ImageSupplyClient<Channel>) -> F) -> Result<Option<T>, Error>
     where
         F: Future<Output = Result<T, SupplyError>>,
     {
-        let (leader, mut addresses) = (self.masters.pick(), self.masters.all());
-        addresses.sort_by_key(|address| *address != leader);
-        let (mut refused, mut unreached, mut is_unimplemented) = (None, None, false);
+        let mut addresses = self.masters.all();
+        let leader = (!addresses.is_empty()).then(|| self.masters.pick());
+        addresses.sort_by_key(|address| Some(address) != leader.as_ref());
+        let (mut refused, mut unreached, mut is_off) = (None, None, false);
         for master in addresses {
             let result = match self.masters.connect(&master) {
                 Ok(channel) => tokio::select! {
@@ -115,7 +119,7 @@ impl Supply {
             match result {
                 Ok(supplied) => return Ok(Some(supplied)),
                 Err(error) if error.is_final() => return Err(Error::Engine(errors::chain(&error))),
-                Err(SupplyError::Status(status)) if status.code() == Code::Unimplemented => is_unimplemented = true,
+                Err(SupplyError::Status(status)) if status.code() == Code::Unimplemented => is_off = true,
                 // Only a failure of the connection has a source.
                 Err(SupplyError::Status(status)) if std::error::Error::source(&status).is_none() => {
                     refused = Some(status.message().to_owned());
@@ -123,7 +127,7 @@ impl Supply {
                 Err(error) => unreached = Some(format!("master {master}: {}", errors::chain(&error))),
             }
         }
-        let failure = refused.or(unreached.filter(|_| !is_unimplemented));
+        let failure = refused.or(unreached.filter(|_| !is_off));
         failure.map_or(Ok(None), |failure| Err(Error::Engine(failure)))
     }
 
@@ -173,7 +177,7 @@ async fn follow_delivery(mut client: ImageSupplyClient<Channel>, request: Supply
 impl Cluster for Supply {
     async fn deliver(&self, name: &Name) -> Result<(), Error> {
         let delivered = self.ask(|client| follow_delivery(client, self.request(name.to_string()))).await?;
-        delivered.ok_or_else(|| Error::Engine("the masters must be upgraded to deliver shipped images".to_owned()))
+        delivered.ok_or_else(|| Error::Engine("no master delivers shipped images".to_owned()))
     }
 
     async fn fetch(

@@ -170,14 +170,18 @@ impl Node {
                 }
             };
             for found in all {
-                let mut report = VolumeCopy::default();
-                report.measurement = self.measured.lock().get(&(found.path.clone(), found.id().to_owned())).copied();
-                report.is_staged = found.set_aside.is_none() && is_staged;
-                (report.volume, report.identity) = (name.clone(), Some(identity_message(&found.label.identity)));
-                (report.is_identified, report.set_aside) = (found.is_identified, found.set_aside);
-                (report.claim, report.move_id, report.backup) =
-                    (found.label.claim, found.label.move_id, found.label.backup);
-                reports.push(report);
+                let measurement = self.measured.lock().get(&(found.path.clone(), found.id().to_owned())).copied();
+                reports.push(VolumeCopy {
+                    volume: name.clone(),
+                    identity: Some(identity_message(&found.label.identity)),
+                    is_identified: found.is_identified,
+                    claim: found.label.claim,
+                    move_id: found.label.move_id,
+                    is_staged: found.set_aside.is_none() && is_staged,
+                    set_aside: found.set_aside,
+                    backup: found.label.backup,
+                    measurement,
+                });
             }
         }
         Ok((reports, unreadable))

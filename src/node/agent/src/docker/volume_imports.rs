@@ -197,9 +197,8 @@ impl AgentImports for Service {
         let eviction = self.runtime.eviction.lock().clone();
         room::check(&disk, request.get_ref().bytes, &eviction).await.map_err(|shortage| failed(&shortage))?;
         let found = blocking(move || statvfs(&disk).map_err(io::Error::from)).await?;
-        let mut room = ImportRoom::default();
-        room.available_bytes = found.blocks_available().saturating_mul(found.fragment_size());
-        Ok(Response::new(room))
+        let available_bytes = found.blocks_available().saturating_mul(found.fragment_size());
+        Ok(Response::new(ImportRoom { available_bytes }))
     }
 
     async fn write(&self, request: Request<ImportChunk>) -> Result<Response<ImportState>, Status> {
@@ -211,9 +210,8 @@ impl AgentImports for Service {
         // The response says what has come of it.
         let _ = timeout(WAIT, attempt.take(chunk.offset, chunk.data)).await;
         let outcome = attempt.outcome.borrow().clone();
-        let mut state = ImportState::default();
-        state.is_done = outcome.transpose()?.is_some();
-        state.offset = *attempt.offset.lock();
-        Ok(Response::new(state))
+        let is_done = outcome.transpose()?.is_some();
+        let offset = *attempt.offset.lock();
+        Ok(Response::new(ImportState { offset, is_done }))
     }
 }

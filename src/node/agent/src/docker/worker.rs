@@ -73,7 +73,7 @@ pub struct Shared {
     /// Docker.
     pub engine: Engine,
     /// The node's images.
-    pub images: Arc<crate::engine::registry::Images>,
+    pub images: Arc<barque_images::Manager>,
     /// The node's side of container definitions.
     pub site: Arc<parking_lot::RwLock<Site>>,
     /// What `fieldRef` can say about the node; Pod addresses are filled in.

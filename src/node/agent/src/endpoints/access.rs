@@ -29,7 +29,7 @@ const REVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum ReviewError {
     #[error("too many requests are waiting for authorization")]
     Busy,
-    #[error("cannot authorize the request: the masters are unreachable or not upgraded yet")]
+    #[error("cannot authorize the request: the masters are unreachable")]
     NoMaster,
 }
 

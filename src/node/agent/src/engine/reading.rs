@@ -81,7 +81,7 @@ impl Engine {
                 seen.containers.extend(self.container(&found.id, &inspect).await);
             }
         }
-        // They lose a tie against a container, which 0.3.0 has created without seeing them.
+        // They lose a tie against a container, which an earlier release may have created without seeing them.
         sandboxes.splice(..0, self.mounted_sandboxes(uid).await?);
         sandboxes.sort_by_key(|sandbox| (sandbox.running, sandbox.attempt));
         seen.sandbox = sandboxes.pop();

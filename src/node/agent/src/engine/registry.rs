@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-pub use barque_images::Manager as Images;
 use barque_images::keyring::Credentials;
 use barque_images::{Details, Error, Image, Progress, Reference};
 use bollard::auth::DockerCredentials;
@@ -74,12 +73,12 @@ impl Engine {
 
     pub(crate) async fn image_details(&self, id: &str) -> Result<Details, Error> {
         let image = self.inspect_image(id).await.map_err(failed)?;
-        let mut details = Details::default();
-        details.created =
-            time(image.created.as_deref()).map_or(0, |at| i64::try_from(at.as_nanosecond()).unwrap_or(i64::MAX));
-        details.platform = format!("{}/{}", image.os.unwrap_or_default(), image.architecture.unwrap_or_default());
-        details.layers = image.root_fs.and_then(|root| root.layers).unwrap_or_default();
-        Ok(details)
+        Ok(Details {
+            created: time(image.created.as_deref())
+                .map_or(0, |at| i64::try_from(at.as_nanosecond()).unwrap_or(i64::MAX)),
+            platform: format!("{}/{}", image.os.unwrap_or_default(), image.architecture.unwrap_or_default()),
+            layers: image.root_fs.and_then(|root| root.layers).unwrap_or_default(),
+        })
     }
 
     /// A name's digest in its registry. Nothing is pulled.

@@ -32,8 +32,6 @@ pub struct Link {
 pub enum Failure {
     #[error("no master with a quorum responds in time")]
     Unavailable,
-    #[error("a master is too old to grant one; upgrade all masters")]
-    Unimplemented,
     #[error("a master refused it: {0}")]
     Refused(String),
 }
@@ -80,7 +78,6 @@ async fn call(link: Link, request: LeaseRequest) -> Result<(Link, Response), Fai
 
 fn classify(status: &Status) -> Failure {
     match status.code() {
-        Code::Unimplemented => Failure::Unimplemented,
         Code::PermissionDenied
         | Code::Unauthenticated
         | Code::InvalidArgument

@@ -1,7 +1,7 @@
 //! The node conditions `NetworkUnavailable` and `DNSUnavailable`. Pure.
 
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_api::machine::{DNS_UNAVAILABLE, NO_SERVICES};
+use barque_api::machine::{DNS_UNAVAILABLE, DOCKER_NETWORK, EXTERNAL_CNI, NO_SERVICES};
 use barque_model::pod_network::{Backend, Settings};
 use barque_network::NetworkError;
 use barque_network::host::Problem;
@@ -47,7 +47,7 @@ pub fn of(
         (Err(error @ NetworkError::NoNftables(_)), _, Mode::Docker) => {
             (false, NO_SERVICES, format!("Services and DNS may not work: {error}"))
         }
-        (Err(error), _, Mode::Docker) => (false, "DockerNetwork", format!("Services and DNS may not work: {error}")),
+        (Err(error), _, Mode::Docker) => (false, DOCKER_NETWORK, format!("Services and DNS may not work: {error}")),
         (Err(error @ NetworkError::NoPodCidr), ..) => (true, "NoPodCIDR", error.to_string()),
         (Err(error), ..) => (true, "NetworkSetupFailed", error.to_string()),
         (_, Verdict::Pending, Mode::Barque | Mode::Cni) if settings.backend != Backend::None => {
@@ -57,8 +57,8 @@ pub fn of(
         (_, Verdict::Partial(peers) | Verdict::Blocked(peers), _) => (false, "PeersUnreachable", silent(peers)),
         (.., Mode::Barque) if !problems.is_empty() => (false, HOST_PROBLEM, "the Pod network is set up".to_owned()),
         (.., Mode::Barque) => (false, "PodNetworkReady", "the Pod network is set up".to_owned()),
-        (.., Mode::Cni) => (false, "ExternalCni", "Pod interfaces and NetworkPolicy are up to CNI plugins".to_owned()),
-        (.., Mode::Docker) => (false, "DockerNetwork", "Pods use a Docker network, without NetworkPolicy".to_owned()),
+        (.., Mode::Cni) => (false, EXTERNAL_CNI, "Pod interfaces and NetworkPolicy are up to CNI plugins".to_owned()),
+        (.., Mode::Docker) => (false, DOCKER_NETWORK, "Pods use a Docker network, without NetworkPolicy".to_owned()),
     };
     for problem in problems {
         message.push_str(&format!("; {problem}: {}", problem.remedy()));

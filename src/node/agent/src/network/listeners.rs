@@ -118,14 +118,15 @@ fn container(summary: ContainerSummary) -> Container {
     let (names, mut labeled) = (summary.names.unwrap_or_default(), summary.labels.unwrap_or_default());
     // A link adds a name of the form `/other/alias`.
     let name = names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'));
-    let mut container = Container::default();
-    container.id = summary.id.unwrap_or_default();
-    container.name = name.map_or_else(|| container.id.clone(), str::to_owned);
-    container.is_barque = labeled.contains_key(labels::UID);
-    container.project = labeled.remove(COMPOSE_PROJECT);
-    container.is_stopped = matches!(summary.state, Some(State::CREATED | State::EXITED | State::DEAD));
-    container.published = summary.ports.into_iter().flatten().filter_map(published).collect();
-    container
+    let id = summary.id.unwrap_or_default();
+    Container {
+        name: name.map_or_else(|| id.clone(), str::to_owned),
+        id,
+        is_barque: labeled.contains_key(labels::UID),
+        project: labeled.remove(COMPOSE_PROJECT),
+        is_stopped: matches!(summary.state, Some(State::CREATED | State::EXITED | State::DEAD)),
+        published: summary.ports.into_iter().flatten().filter_map(published).collect(),
+    }
 }
 
 /// Whether a host port's rules would take a listener's clients. Of loopback they take only `127.0.0.1`, so a

@@ -35,7 +35,7 @@ pub(crate) fn is_loading(pod: &Pod, volume: &PersistentVolume) -> bool {
         && volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LOADING))
 }
 
-/// Labels the node.
+/// Labels the node. Masters of 0.6.0 need both labels.
 pub(crate) fn offer_backups(node: &mut Node) {
     let labels = [NODE_LABEL, volume_dumps::NODE_LABEL].map(|label| (label.to_owned(), "true".to_owned()));
     node.metadata.labels.get_or_insert_default().extend(labels);

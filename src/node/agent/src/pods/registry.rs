@@ -1,7 +1,6 @@
 //! What a Pod asks of the node's images, with the logins in its `imagePullSecrets`.
 
-pub use barque_images::keyring::Credentials;
-use barque_images::keyring::{self, PullSecret};
+use barque_images::keyring::{self, Credentials, PullSecret};
 use barque_images::shipped::{self, Name};
 use barque_images::{InvalidReference, PullPolicy, Reference, Request};
 use serde_json::Value;

@@ -478,9 +478,7 @@ impl Session {
                     let asked = period_of(reply.heartbeat_period_ms);
                     period.send_if_modified(|held| std::mem::replace(held, asked) != asked);
                     self.masters.learn(None, &reply.masters);
-                    if !reply.master_ids.is_empty() {
-                        self.masters.allowed.set(reply.master_ids).await;
-                    }
+                    self.masters.allowed.set(reply.master_ids).await;
                 }
                 Some(Heard::Redirect(redirect)) => {
                     let leader = Some(redirect.leader).filter(|leader| !leader.is_empty());

@@ -12,24 +12,20 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use barque_api::k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodCondition};
-use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 pub(super) use barque_api::node_volumes::{UNUSED, shows_use};
 use barque_proto::v1::{Presence, VolumeLocation};
 use parking_lot::Mutex;
 
+use crate::migrate;
 use crate::pods::model::Desired;
 
 /// In the data directory, and so not on a disk that is mounted for the volumes: a file for each volume.
-const RECORDS: &str = "agent/volumes";
+pub(crate) const RECORDS: &str = "agent/volumes";
 /// Appended to a volume's path: the file by which an operator accepts an empty volume, once.
 const ACCEPT: &str = ".accept-empty";
 /// The record of a volume that a move has taken to another node, or whose directory was set aside.
 const MOVED: &str = "moved\n";
-/// How far the clocks of two masters may differ.
-const SKEW_SECONDS: i64 = 1;
-/// The scheduler binds a Pod within this time after its volume was provisioned.
-const BIND_SECONDS: i64 = 60;
 
 /// Pods that share a volume set it up at the same time.
 static CHECKING: Mutex<()> = Mutex::new(());
@@ -69,7 +65,7 @@ fn record_of(data_dir: &Path, path: &Path) -> PathBuf {
     data_dir.join(RECORDS).join(path.file_name().unwrap_or_default())
 }
 
-pub(super) fn write_record(data_dir: &Path, path: &Path) -> io::Result<()> {
+pub(crate) fn write_record(data_dir: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(data_dir.join(RECORDS))?;
     barque_process::files::write(&record_of(data_dir, path), identity(path)?.as_bytes()).map_err(|error| error.source)
 }
@@ -157,36 +153,9 @@ pub(super) fn forget(data_dir: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Starts keeping records. If an agent that kept none `ran_before` in this data directory, the
-/// directories in `volumes` are its own, also the empty ones.
-pub(crate) fn adopt(data_dir: &Path, volumes: &Path, ran_before: bool) -> io::Result<()> {
-    let records = data_dir.join(RECORDS);
-    if records.exists() {
-        return Ok(());
-    }
-    fs::create_dir_all(records)?;
-    if ran_before && volumes.exists() {
-        for entry in fs::read_dir(volumes)? {
-            write_record(data_dir, &entry?.path())?;
-        }
-    }
-    Ok(())
-}
-
 /// Whether the cluster knows of no use of the volume, so that this Pod may get it empty.
 pub(super) fn is_new(desired: &Desired, volume: &PersistentVolume) -> bool {
-    if is_unused(volume) {
-        return !shows_use(&desired.pod);
-    }
-    // Masters of earlier releases do not write the annotation. They provision a volume
-    // between the creation and the binding of its first Pod.
-    let second = |time: &Option<Time>| time.as_ref().map(|time| time.0.as_second());
-    let times = second(&desired.pod.metadata.creation_timestamp).zip(second(&volume.metadata.creation_timestamp));
-    let Some((created, provisioned)) = times else { return false };
-    let bound = condition(&desired.pod, "PodScheduled").and_then(|it| second(&it.last_transition_time));
-    !desired.accepted()
-        && created <= provisioned + SKEW_SECONDS
-        && bound.is_none_or(|bound| bound <= provisioned + BIND_SECONDS)
+    if is_unused(volume) { !shows_use(&desired.pod) } else { migrate::was_provisioned_for(volume, desired) }
 }
 
 /// Whether the Pod has a volume whose first use the cluster does not know of yet.
@@ -196,10 +165,6 @@ pub(crate) fn has_unreported_use(desired: &Desired) -> bool {
 
 pub(crate) fn is_unused(volume: &PersistentVolume) -> bool {
     volume.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(UNUSED))
-}
-
-fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
 }
 
 #[cfg(test)]
@@ -257,7 +222,7 @@ mod tests {
         fs::create_dir_all(&path).unwrap();
         // The agent's first start, and its second.
         for ran_before in [false, true] {
-            adopt(dir.path(), &volumes, ran_before).unwrap();
+            migrate::volume_records(dir.path(), &volumes, ran_before).unwrap();
             assert!(refusal(dir.path(), &path, false).contains("replaced by an empty one"));
         }
     }
@@ -267,7 +232,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("volumes/pvc-1");
         fs::create_dir_all(&path).unwrap();
-        adopt(dir.path(), &dir.path().join("volumes"), true).unwrap();
+        migrate::volume_records(dir.path(), &dir.path().join("volumes"), true).unwrap();
         ensure(dir.path(), &path, false).unwrap();
     }
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use barque_model::k8s_openapi::api::core::v1::{Node, NodeCondition};
 use ipnet::IpNet;
 
-// A condition's message is a released format.
+// A condition's message is a stored format.
 const CARRIER: &str = "carrier: ";
 const NO_CARRIER: &str = "; no carrier: ";
 
@@ -33,7 +33,7 @@ impl Subnets {
         Self(subnets)
     }
 
-    /// What a node reported. `None` for older agents, and until a Service has a virtual IP.
+    /// What a node reported. `None` until a Service has a virtual IP.
     pub fn of(node: &Node) -> Option<Self> {
         let conditions = node.status.as_ref()?.conditions.as_ref()?;
         let message = conditions.iter().find(|it| it.type_ == CONDITION)?.message.as_deref()?;

@@ -43,7 +43,6 @@ mod proto {
 }
 
 pub use api::{Host, Request};
-pub use barque_ceph::client_lacks_aes256k as ceph_client_lacks_aes256k;
 pub use error::Error;
 pub use iscsi::is_writable_iscsi;
 pub use manager::{Manager, Settings};

@@ -27,8 +27,8 @@ use barque_proto::v1::backup_job_state::Failure;
 use barque_proto::v1::backup_task::Work;
 use barque_proto::v1::backup_task_state::Phase;
 use barque_proto::v1::{
-    BackupJobState, BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository, RestoreCopies,
-    SyncBackupJobsRequest, SyncBackupJobsResponse, SyncBackupsRequest, SyncBackupsResponse, VolumeBackup,
+    BackupJob, BackupJobState, BackupTask, BackupTaskState, DumpBackupChunk, DumpBackupRequest, ResticRepository,
+    RestoreCopies, SyncBackupJobsRequest, SyncBackupJobsResponse, VolumeBackup,
 };
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -175,9 +175,7 @@ fn described(backup: &Backup) -> VolumeBackup {
 }
 
 fn ended(phase: Phase, backups: Vec<VolumeBackup>, message: String) -> BackupJobState {
-    let mut state = BackupJobState::default();
-    state.task = Some(BackupTaskState { phase: phase.into(), message, backups });
-    state
+    BackupJobState { task: Some(BackupTaskState { phase: phase.into(), message, backups }), ..Default::default() }
 }
 
 fn failed(error: &TaskError) -> BackupJobState {
@@ -245,9 +243,8 @@ impl Task {
         let mut input = None;
         let work = async {
             match (&task.work, kind) {
-                (Some(Work::Take(options)), None) => take::run(node, &task, options, None, &scratch).await,
                 (Some(Work::Take(options)), Some(Kind::Take(job))) => {
-                    take::run(node, &task, options, Some(job), &scratch).await
+                    take::run(node, &task, options, job, &scratch).await
                 }
                 (None, Some(Kind::Prune(job))) => upkeep::prune(node, &task, job, &scratch).await,
                 (None, Some(Kind::Verify(job))) => upkeep::verify(node, &task, job, &scratch).await,
@@ -287,18 +284,15 @@ pub(super) fn add(routes: Routes, runtime: Arc<DockerRuntime>, allowed: Arc<Allo
 
 impl Service {
     /// Makes these the node's tasks, and returns their states.
-    fn assign(
-        &self,
-        term: u64,
-        all: Vec<(BackupTask, Option<Kind>, RestoreCopies)>,
-    ) -> Result<Vec<BackupJobState>, Status> {
+    fn assign(&self, term: u64, jobs: Vec<BackupJob>) -> Result<Vec<BackupJobState>, Status> {
         let runtime = &self.node.runtime;
         if term < runtime.term.load(Ordering::Relaxed) {
             return Err(Status::failed_precondition("there is a later leader"));
         }
         let (mut tasks, mut states) = (self.tasks.lock(), Vec::new());
-        tasks.retain(|id, _| all.iter().any(|(task, ..)| task.id == *id));
-        for (task, kind, copies) in all {
+        tasks.retain(|id, _| jobs.iter().any(|job| job.task.as_ref().is_some_and(|task| task.id == *id)));
+        for job in jobs {
+            let (task, kind, copies) = (job.task.unwrap_or_default(), job.kind, job.copies.unwrap_or_default());
             let (wanted, state) = tasks.entry(task.id.clone()).or_insert_with(|| {
                 let ((asking, wanted), (state, reported)) =
                     (watch::channel(task.clone()), watch::channel(BackupJobState::default()));
@@ -318,30 +312,14 @@ impl Service {
 impl AgentBackupJobs for Service {
     async fn sync(&self, request: Request<SyncBackupJobsRequest>) -> Result<Response<SyncBackupJobsResponse>, Status> {
         self.allowed.admit(&request)?;
-        let (request, mut response) = (request.into_inner(), SyncBackupJobsResponse::default());
-        let jobs = request
-            .jobs
-            .into_iter()
-            .map(|job| (job.task.unwrap_or_default(), job.kind, job.copies.unwrap_or_default()));
-        response.states = self.assign(request.term, jobs.collect())?;
-        Ok(Response::new(response))
+        let SyncBackupJobsRequest { term, jobs } = request.into_inner();
+        Ok(Response::new(SyncBackupJobsResponse { states: self.assign(term, jobs)? }))
     }
 }
 
 #[tonic::async_trait]
 impl AgentBackups for Service {
     type DumpStream = BoxStream<'static, Result<DumpBackupChunk, Status>>;
-
-    async fn sync(&self, request: Request<SyncBackupsRequest>) -> Result<Response<SyncBackupsResponse>, Status> {
-        self.allowed.admit(&request)?;
-        let request = request.into_inner();
-        let states = self.assign(
-            request.term,
-            request.tasks.into_iter().map(|task| (task, None, RestoreCopies::default())).collect(),
-        )?;
-        let states = states.into_iter().map(|state| state.task.unwrap_or_default()).collect();
-        Ok(Response::new(SyncBackupsResponse { states }))
-    }
 
     async fn dump(&self, request: Request<DumpBackupRequest>) -> Result<Response<Self::DumpStream>, Status> {
         self.allowed.admit(&request)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Volume;
-use barque_backup::restic::{Consistency, DATA, Depth, Error, Label, Restic, Summary, expired};
+use barque_backup::restic::{Consistency, DATA, Depth, Error, Label, Restic, Summary};
 use barque_process::errors::chain;
 use barque_proto::v1::{BackupJobState, BackupTask, LocalVolume, TakeJob, TakeVolumeBackup, VolumeBackup};
 
@@ -30,32 +30,28 @@ pub(super) struct User {
     pub commands: Option<Commands>,
 }
 
-/// A leader of 0.3.0 names no `job`, and leaves retention to the node.
 pub(super) async fn run(
     node: &Node,
     task: &BackupTask,
     options: &TakeVolumeBackup,
-    job: Option<&TakeJob>,
+    job: &TakeJob,
     scratch: &Path,
 ) -> Result<BackupJobState, TaskError> {
     // Before any command of the Pod, which may lock its tables.
-    let must_exist = job.is_some_and(|job| job.must_exist);
-    let mut restic = match node.open(task.repository.clone(), scratch, !must_exist).await {
+    let mut restic = match node.open(task.repository.clone(), scratch, !job.must_exist).await {
         Ok(restic) => restic,
-        Err(error) => return corruption_in(&error).filter(|_| must_exist).map(corrupt).ok_or(error),
+        Err(error) => return corruption_in(&error).filter(|_| job.must_exist).map(corrupt).ok_or(error),
     };
-    let (mut warnings, mut predecessor_backups) = (Vec::new(), Vec::new());
+    let mut warnings = Vec::new();
     if let Err(error) = restic.renew_password().await {
         warnings.push(format!("a former recovery key still opens the repository: {}", chain(&error)));
     }
-    if let Some(job) = job {
-        restic.set_lineage(&task.id, job.epoch, &job.parent);
-        predecessor_backups = list_predecessor(node, job, scratch).await?;
-        if job.prune_first
-            && let Err(error) = restic.prune().await
-        {
-            warnings.push(format!("the data of failed attempts was not removed: {}", chain(&error)));
-        }
+    restic.set_lineage(&task.id, job.epoch, &job.parent);
+    let predecessor_backups = list_predecessor(node, job, scratch).await?;
+    if job.prune_first
+        && let Err(error) = restic.prune().await
+    {
+        warnings.push(format!("the data of failed attempts was not removed: {}", chain(&error)));
     }
     let volume = task.volume.clone().unwrap_or_default();
     let before = observe(node, &volume).await;
@@ -66,7 +62,7 @@ pub(super) async fn run(
         taken = attempt(node, &mut restic, &volume, options, scratch).await;
     }
     // restic uploads nothing that its index lists, so a backup succeeds even if the bucket has lost its data.
-    if job.is_some() && matches!(taken, Ok(_) | Err(TaskError::Restic(Error::Failed(_) | Error::Bucket(_)))) {
+    if matches!(taken, Ok(_) | Err(TaskError::Restic(Error::Failed(_) | Error::Bucket(_)))) {
         match restic.check(Depth::Structure).await {
             Ok(Some(why)) => return Ok(corrupt(&why)),
             Ok(None) => {}
@@ -85,20 +81,12 @@ pub(super) async fn run(
             tracing::warn!(volume = volume.name, %error, "cannot note which backup has a volume's copy");
         }
     }
-    let named = job.map(|job| job.restored_file.clone()).filter(|file| commands::is_file_name(file));
+    let named = commands::is_file_name(&job.restored_file).then(|| job.restored_file.clone());
     let unloaded = unloaded_dump(node, named, dump.clone(), &volume).await?;
     if let Some(file) = &unloaded {
         warnings.push(format!(
             "the restored file {file} may not have been loaded, so old backups are kept; load it, and then delete it"
         ));
-    } else if options.keep > 0 {
-        let old = expired(&restic.backups, &options.claim_uid, options.keep, options.keep_days);
-        let old: Vec<String> = old.into_iter().map(|backup| backup.id.clone()).collect();
-        if !old.is_empty()
-            && let Err(error) = restic.forget(&old, true).await
-        {
-            warnings.push(format!("old backups were not removed: {}", chain(&error)));
-        }
     }
     let mut state = listing(&restic, warnings.join("; "));
     if let Some(newest) = state.task.as_mut().and_then(|task| task.backups.first_mut()) {

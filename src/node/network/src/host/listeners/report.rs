@@ -14,7 +14,7 @@ pub const CONDITION: &str = "ListenersUnknown";
 const MAX_LISTENERS: usize = 128;
 /// How long a listener that is gone stays in the report: enough for a restart, or for its start after a boot.
 const GRACE_SECONDS: u64 = 60;
-// A condition's message is a released format: `tcp 0.0.0.0 80 container web-1 shop; udp :: 5000-5009 unknown`.
+// A condition's message is a stored format: `tcp 0.0.0.0 80 container web-1 shop; udp :: 5000-5009 unknown`.
 // One that is gone ends in ` @` and its time.
 const SEPARATOR: &str = "; ";
 const GONE: &str = " @";
@@ -105,7 +105,7 @@ impl Report {
         Self::Known(message.split(SEPARATOR).filter_map(parse).collect())
     }
 
-    /// What a node reported; `None` for older agents.
+    /// What a node reported; `None` if it has reported nothing.
     pub fn of(node: &Node) -> Option<Self> {
         let condition = node.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == CONDITION)?;
         let message = condition.message.as_deref().unwrap_or_default();
