@@ -21,6 +21,8 @@ pub struct History {
     pub since: i64,
     /// The cluster is a copy, and its original has this `s3://BUCKET/PREFIX`, which is empty without a bucket.
     pub copy_of: Option<String>,
+    /// Only carried along: with it, a master of 0.6.0 verifies no backups by default.
+    has_early_backups: bool,
 }
 
 impl History {

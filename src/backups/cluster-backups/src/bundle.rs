@@ -5,7 +5,7 @@ use std::path::Path;
 
 use barque_backup::Bundle;
 use barque_config::ServerConfig;
-use barque_config::cluster_settings::file_options;
+use barque_config::cluster_settings::{OWN_FILES, file_options};
 use barque_master_core::access;
 use barque_pki::certificates::authority_key;
 use barque_process::errors::chain;
@@ -25,15 +25,11 @@ const LEFT_OUT: &[&str] = &[
     "/members",
     "/fencing",
     "/addressHook",
-    "/upgrades",
     "/tls",
     "/frontProxy",
     "/storage/encryptionKeys",
     "/auth/serviceAccounts/signingKey",
 ];
-/// Options that name a file to read, or a list of them, and that only a master's own file can set.
-const OWN_FILES: [&str; 3] =
-    ["auth.authorization.configFile", "auth.serviceAccounts.verificationKeys", "scheduler.configFile"];
 
 /// Reads the files anew, because rotations change them while the master runs.
 pub fn collect(config: &ServerConfig) -> Result<Bundle, FileError> {

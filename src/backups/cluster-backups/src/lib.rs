@@ -5,6 +5,7 @@ mod bundle;
 mod directory;
 mod error;
 pub mod failures;
+pub mod migrate;
 mod newest;
 mod paths;
 pub mod recovery_key;

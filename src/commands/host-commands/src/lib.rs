@@ -3,7 +3,7 @@
 
 mod cli;
 mod cmd;
-pub mod devtools;
+mod devtools;
 mod logging;
 
 #[doc(hidden)]

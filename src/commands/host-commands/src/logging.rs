@@ -17,52 +17,9 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::spans::{Deferred, Line};
 
-/// Crates whose modules had the log target `barque::MODULE` in earlier releases.
-const MOVED_TO: &[&str] = &["barque_server", "barque_pki", "barque_process", "barque_config", "barque_machine"];
-
-/// The crates that hold former modules of `barque_server`: one module each, or several.
-const SERVER_PARTS: &[(&str, Option<&str>)] = &[
-    ("barque_acme", Some("acme")),
-    ("barque_backup_service", Some("backup")),
-    ("barque_cluster_settings", Some("cluster_settings")),
-    ("barque_publish", Some("publish")),
-    ("barque_releases", Some("releases")),
-    ("barque_restore", Some("restore")),
-    ("barque_admin_server", None),
-    ("barque_certificates", None),
-    ("barque_master", None),
-];
-
 /// These log an error for every call that a shutdown interrupts. A real failure of Raft is logged where it occurs.
 /// netlink warns of each remaining entry of a dump that is interrupted and repeated.
 const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,netlink_proto=error";
-
-/// Repeats each directive of an earlier release for the crates that may hold that module.
-fn with_moved_targets(filter: &str) -> String {
-    let mut directives = Vec::new();
-    for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque::")) {
-        directives.extend(MOVED_TO.iter().map(|name| format!("{name}::{rest}")));
-        directives.extend(rest.strip_prefix("server").map(|level| format!("barque_server::replica{level}")));
-    }
-    for rest in filter.split(',').filter_map(|directive| directive.trim().strip_prefix("barque_apiserver")) {
-        directives.push(format!("barque_pipeline{rest}"));
-    }
-    let named: Vec<String> =
-        directives.iter().map(String::as_str).chain(filter.split(',')).map(|it| it.trim().to_owned()).collect();
-    for rest in named.iter().filter_map(|directive| directive.strip_prefix("barque_server")) {
-        for (name, module) in SERVER_PARTS {
-            let inner =
-                module.zip(rest.strip_prefix("::")).map_or(Some(rest), |(module, path)| path.strip_prefix(module));
-            directives.extend(inner.map(|inner| format!("{name}{inner}")));
-        }
-    }
-    for rest in named.iter().filter_map(|directive| directive.strip_prefix("barque_agent::docker::")) {
-        directives.push(format!("barque_agent::{rest}"));
-    }
-    // Last, so that a directive with the current name wins.
-    directives.push(filter.to_owned());
-    directives.join(",")
-}
 
 /// A later directive for the same module wins, so a user can still name them.
 fn with_quiet_targets(filter: &str) -> String {
@@ -125,7 +82,7 @@ fn subscriber<W>(log: &LogConfig, writer: W) -> Result<Dispatch, ParseError>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    let directives = with_quiet_targets(&with_moved_targets(&log.level));
+    let directives = with_quiet_targets(&log.level);
     // Also a filter that names only some modules gets their lines with the spans of others.
     let filter = EnvFilter::builder().parse(format!("{}=error,{directives}", spans::TARGET))?;
     // A line that cannot be written (its file is on a full disk, say) is lost. To complain about it on standard
@@ -185,42 +142,10 @@ mod tests {
     }
 
     #[test]
-    fn filters_of_earlier_releases_select_the_same_modules() {
-        let filter: Targets = with_moved_targets("warn,barque::server=info,barque::certificates=info").parse().unwrap();
-        let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
-        assert!(
-            logs("barque_server::server") && logs("barque_master_core::replica") && logs("barque_pki::certificates")
-        );
-        assert!(!logs("barque_backup_service"));
-        for (filter, expected) in
-            [("barque_server=info", [true; 3]), ("barque_server::acme=info", [true, false, false])]
-        {
-            let filter: Targets = with_moved_targets(filter).parse().unwrap();
-            let logs = |target| filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap());
-            assert_eq!(
-                ["barque_certificates::acme::order", "barque_publish", "barque_master_core::vip"].map(logs),
-                expected
-            );
-        }
-    }
-
-    #[test]
     fn websocket_payloads_are_not_traced() {
         let filter: Targets = with_quiet_targets("trace").parse().unwrap();
         let traces = |target| filter.would_enable(target, &LevelFilter::TRACE.into_level().unwrap());
         assert!(traces("barque_apiserver::http") && !traces("tungstenite::protocol::frame"));
-    }
-
-    #[test]
-    fn filters_for_the_api_server_also_select_the_pipeline() {
-        let logs = |filter: &str, target| {
-            let filter: Targets = with_moved_targets(filter).parse().unwrap();
-            filter.would_enable(target, &LevelFilter::INFO.into_level().unwrap())
-        };
-        assert!(logs("warn,barque_apiserver=info", "barque_pipeline::pipeline::execute"));
-        assert!(logs("warn,barque_pipeline::auth=info", "barque_pipeline::auth::webhook"));
-        assert!(!logs("warn,barque_pipeline::auth=info", "barque_pipeline::audit"));
-        assert!(!logs("barque_pipeline=warn,barque_apiserver=info", "barque_pipeline::audit"));
     }
 
     #[test]

@@ -122,7 +122,7 @@ pub(crate) fn add_name(identity: &mut Identity, address: IpAddr) {
 
 #[cfg(test)]
 mod tests {
-    use barque_node_client::options::Options;
+    use barque_agent::Options;
 
     use super::*;
 

@@ -33,7 +33,7 @@ pub fn as_admin(config: &ServerConfig, url: &str) -> Result<Option<Remote>, Erro
 }
 
 /// A client with the node's identity.
-pub fn as_node(node: &barque_node_client::options::Options, url: &str) -> Result<Remote, Error> {
+pub fn as_node(node: &barque_agent::Options, url: &str) -> Result<Remote, Error> {
     connect(&node.tls.ca, &CertificatePaths { certificate: node.tls.cert.clone(), key: node.tls.key.clone() }, url)
 }
 
@@ -84,5 +84,5 @@ pub async fn get(remote: &Remote, path: &str) -> Result<Value, String> {
 /// The cluster as one master sees it.
 pub async fn status(remote: &Remote) -> Result<ClusterStatus, String> {
     let reply = remote.call_with(GetStatus {}, Options::once(TIMEOUT)).await;
-    reply.map(|reply| reply.body.cluster).map_err(|error| chain(&error))
+    reply.map(|reply| reply.body).map_err(|error| chain(&error))
 }

@@ -9,7 +9,7 @@ use barque_pki::{Authority, CertificatePaths, inspect};
 use crate::installed::Installed;
 
 /// Replaces an agent's certificate whenever it is not valid. Runs until it is dropped.
-pub async fn keep_certificate_valid(options: barque_node_client::options::Options) {
+pub async fn keep_certificate_valid(options: barque_agent::Options) {
     let own = CertificatePaths { certificate: options.tls.cert.clone(), key: options.tls.key.clone() };
     let signer = |pem: &str| {
         let master = Installed::read(Some(Path::new(MASTER_DIR)), None).ok().and_then(|it| it.master);

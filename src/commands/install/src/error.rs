@@ -33,8 +33,6 @@ pub enum Error {
     MasterDialsOut,
     #[error("this machine is {0}: to add the other role, pass a token for it and --server")]
     NeedsToken(&'static str),
-    #[error("{0} is too old to replace a machine; nothing was changed. Upgrade it, or pass another --server")]
-    CannotReplace(String),
     #[error("a node joins an existing cluster: pass a token and --server")]
     NodeAlone,
     #[error("{0:?} cannot be this machine's name: pass --name with lower-case letters, digits and '-'")]
@@ -71,7 +69,7 @@ pub enum Error {
         "this master has no CA key: put a certificate for {0} in place (see docs/operate/certificates.md), and repeat this command"
     )]
     NeedsCertificate(String),
-    #[error("{} cannot be edited safely; nothing was changed. Make it plain YAML in which no key is repeated", .0.display())]
+    #[error("{} cannot be edited safely; nothing was changed. Make it plain YAML", .0.display())]
     Uneditable(PathBuf),
     #[error("this command needs root: run it with sudo")]
     NotRoot,

@@ -18,7 +18,6 @@ use barque_process::errors::chain;
 use barque_process::{errln, out, outln};
 
 use crate::addresses::Reach;
-pub use crate::compat::{run_restore, run_restore_with_plan};
 use crate::config_file::Detail;
 use crate::doctor::network::PodNetwork;
 use crate::doctor::ports::Joiner;
@@ -65,12 +64,8 @@ pub struct Request {
     pub timeout: Duration,
 }
 
-/// Installs, printing its progress.
-pub async fn run(request: &Request) -> Result<(), Error> {
-    install(request, None, restore::PlanOptions::default()).await
-}
-
-/// As [`run`]. With a backup the cluster comes from that, and the request's invitation and networks are not used.
+/// Installs, printing its progress. With a backup the cluster comes from that, and the request's invitation and
+/// networks are not used.
 pub async fn install(request: &Request, backup: Option<&Restore>, plan: restore::PlanOptions) -> Result<(), Error> {
     if !detect::is_root() {
         return Err(Error::NotRoot);
@@ -338,9 +333,9 @@ async fn start_master(
 async fn set_up_node(
     request: &Request,
     identity: master::Identity,
-    existing: Option<barque_node_client::options::Options>,
+    existing: Option<barque_agent::Options>,
     admin: Option<&Remote>,
-) -> Result<barque_node_client::options::Options, Error> {
+) -> Result<barque_agent::Options, Error> {
     let spec = node::Spec {
         pin_address: request.address.is_some() || identity.address != barque_agent::node::own_address(&[]).to_string(),
         identity,

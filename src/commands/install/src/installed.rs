@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use barque_admin::paths::{MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use barque_config::ServerConfig;
-use barque_node_client::NodeConfig;
 use barque_process::files;
 
 use crate::detect;
@@ -17,7 +16,7 @@ pub struct Installed {
     pub(crate) master_dir: Option<PathBuf>,
     pub(crate) master: Option<ServerConfig>,
     pub(crate) node_dir: Option<PathBuf>,
-    pub(crate) node: Option<barque_node_client::options::Options>,
+    pub(crate) node: Option<barque_agent::Options>,
 }
 
 impl Installed {
@@ -32,7 +31,7 @@ impl Installed {
             |dir: Option<&Path>, name| dir.map(|dir| dir.join(name)).filter(|path| path.try_exists().unwrap_or(true));
         Ok(Self {
             master: file(master_dir, MASTER_CONFIG).as_deref().map(read_master).transpose()?,
-            node: file(node_dir, NODE_CONFIG).map(|path| NodeConfig::read(&path)).transpose()?.map(|it| it.options),
+            node: file(node_dir, NODE_CONFIG).map(|path| barque_agent::Options::read(&path)).transpose()?,
             master_dir: master_dir.map(absolute).transpose()?,
             node_dir: node_dir.map(absolute).transpose()?,
         })
@@ -68,7 +67,7 @@ impl Installed {
     /// The cluster ports (`host:port`) of the masters that this machine's files name.
     pub(crate) fn known_masters(&self) -> Vec<String> {
         match (&self.node, &self.master) {
-            (Some(node), _) => barque_node_client::masters::last_known(node),
+            (Some(node), _) => barque_node_client::masters::last_known(&node.data_dir, &node.masters),
             (None, master) => master.iter().flat_map(|it| &it.members).map(|it| it.address.clone()).collect(),
         }
     }

@@ -33,12 +33,12 @@ impl Invitation {
         Self { replaces: old, ..self }
     }
 
-    /// Whether a node of this cluster must encrypt. Masters of 0.2.0 do not say, and the join reports a bad token.
+    /// Whether a node of this cluster must encrypt. The join reports a bad token.
     pub(crate) async fn needs_wireguard(&self) -> Result<bool, Error> {
         let body = JoinCheck { token_id: self.token.id.clone(), token_secret: self.token.secret.clone() };
         match connect(&self.server, &self.token).await?.call(CheckJoin { body }).await {
             Ok(reply) => Ok(reply.body.wireguard),
-            Err(CallError::TooOld { .. } | CallError::Refused { code: 401 | 403, .. }) => Ok(false),
+            Err(CallError::Refused { code: 401 | 403, .. }) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
@@ -49,7 +49,6 @@ impl Invitation {
         R::Response: DeserializeOwned,
     {
         let response = match remote.call(request).await {
-            Err(CallError::TooOld { code: 400, .. }) => return Err(Error::CannotReplace(self.server.clone())),
             Err(CallError::Refused { message, .. }) => return Err(RequestError::Refused(message).into()),
             other => other?.body,
         };

@@ -9,7 +9,6 @@
 pub mod addresses;
 mod api;
 mod certificate;
-mod compat;
 pub mod config_file;
 mod detect;
 pub mod doctor;

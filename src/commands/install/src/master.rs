@@ -4,15 +4,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use barque_admin::bootstrap::{connect, unreadable};
-use barque_admin::join::{Asked, ClusterNetworks};
+use barque_admin::join::{Asked, ClusterNetworks, PROTOCOL_VERSION};
 use barque_admin::kubeconfig::{self, Endpoint};
-use barque_admin::messages::Joining;
 use barque_admin::paths::{MASTER_CONFIG, MASTER_DATA, MASTER_DIR};
 use barque_admin::routes::Join;
 use barque_api::world::World;
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::generations::{self, Feature};
-use barque_config::{ApiConfig, ClusterConfig, FrontProxyConfig, MasterConfig, ServerConfig, TlsConfig};
+use barque_config::migrate::IMPLIED;
+use barque_config::{ApiConfig, ClusterConfig, FrontProxyConfig, ServerConfig, TlsConfig};
 use barque_master_core::replica;
 use barque_model::member::MemberRole;
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
@@ -21,6 +20,7 @@ use barque_process::{errln, files};
 use barque_raft::recovery;
 use barque_raft_model::options::Member;
 use barque_store::MasterId;
+use serde_json::{Value, json};
 
 use crate::config_file::{self, Detail};
 use crate::error::Error;
@@ -36,6 +36,8 @@ const JOIN_SERVER: &str = "join-server";
 const CLUSTER_PORT: u16 = 6444;
 /// The id of a cluster's first master.
 const FIRST: u64 = 1;
+/// A master of 0.6.0 does not say whether it allows upgrades. From this `defaults` on, those that joined it did.
+const DEFAULTS_WITH_UPGRADES: u8 = 3;
 
 /// What the cluster knows a machine as.
 #[derive(Debug, Clone)]
@@ -167,21 +169,36 @@ pub async fn init(
         networks,
         has_front_proxy: true,
         has_encryption_keys: true,
+        allows_upgrades: true,
     };
     let config = configuration(place, master)?;
     write_kubeconfig(place, &config, &identity.address, server)?;
     recovery::found(&replica::replica_options(&config)?, &own)?;
+    let settings = first_settings(&config, detail);
+    cluster_settings::propose(&config.data_dir, &settings, "install")?;
     // The file comes last: with it the machine counts as set up.
-    if detail == Detail::Chosen {
-        let mut settings = ClusterSettings::of(&config);
-        settings.add_missing(&ClusterSettings::for_new_cluster());
-        cluster_settings::propose(&config.data_dir, &settings, "install")?;
-        write_configuration_over(place, &MasterConfig::from(config.clone()), &settings)?;
-    } else {
-        cluster_settings::seed_new_cluster(&config.data_dir, true)?;
-        write_configuration(place, &config, detail)?;
-    }
+    write_configuration(place, &config, &settings, None, detail)?;
     Ok(config)
+}
+
+/// A new cluster's settings. The flags for add-ons are always among them, and the others unless the file has all options.
+fn first_settings(config: &ServerConfig, detail: Detail) -> ClusterSettings {
+    let chosen = ClusterSettings::of(config);
+    let mut settings = if detail == Detail::Chosen { chosen.clone() } else { ClusterSettings::default() };
+    for option in IMPLIED {
+        settings.set(option, chosen.get(option).cloned().unwrap_or_default());
+    }
+    settings.add_missing(&ClusterSettings::for_new_cluster());
+    settings
+}
+
+/// Whether nobody has chosen more in them than the add-ons.
+fn are_first_settings(settings: &ClusterSettings) -> bool {
+    let mut settings = settings.clone();
+    for option in IMPLIED {
+        settings.set(option, Value::Bool(true));
+    }
+    settings.is_seed()
 }
 
 /// Joins a cluster. The private key never leaves this machine.
@@ -201,7 +218,7 @@ pub async fn join(
     let (key, request) = barque_pki::new_request()?;
     let names =
         [identity.address.clone(), identity.name.clone()].into_iter().chain(identity.also.iter().cloned()).collect();
-    let asked = Asked {
+    let body = Asked {
         token_id: token.id.clone(),
         token_secret: token.secret.clone(),
         name: identity.name.clone(),
@@ -209,9 +226,9 @@ pub async fn join(
         zone: identity.zone.clone(),
         names,
         request,
+        replace: invitation.replaces.clone(),
     };
-    let body = Joining { asked, replace: invitation.replaces.clone() };
-    let request = Join { networks: true, defaults: generations::LATEST.to_string(), body };
+    let request = Join { networks: true, defaults: PROTOCOL_VERSION.to_string(), body };
     let admitted = invitation.post(&connect(server, token).await?, request).await?;
 
     let settings = admitted.settings.clone().map(serde_json::from_value::<ClusterSettings>).transpose();
@@ -247,6 +264,7 @@ pub async fn join(
     }
     files::write(&directory.join("ca.crt"), admitted.authority.as_bytes())?;
     let mut networks = admitted.networks;
+    let defaults = networks.defaults;
     let on_segment = barque_config::check_vip_segment(networks.vip).await;
     let usable = networks.check_virtual_ips(&advertise, place.api_listen).inspect_err(|_| networks.vip = None);
     if let Err(error) = usable.and(on_segment) {
@@ -261,6 +279,7 @@ pub async fn join(
         networks,
         has_front_proxy: admitted.front_proxy.is_some(),
         has_encryption_keys: encryption_keys.is_some(),
+        allows_upgrades: admitted.upgrades_enabled.unwrap_or(defaults >= Some(DEFAULTS_WITH_UPGRADES)),
     };
     let config = configuration(place, master)?;
     if admitted.authority_key.is_some() {
@@ -269,10 +288,9 @@ pub async fn join(
     if let Some(settings) = &settings {
         cluster_settings::inherit(&config.data_dir, settings)?;
     }
-    match settings.filter(|it| detail == Detail::Chosen || !it.is_seed()) {
-        Some(settings) => write_configuration_over(place, &MasterConfig::from(config.clone()), &settings)?,
-        None => write_configuration(place, &config, detail)?,
-    }
+    let settings = settings.unwrap_or_default();
+    let detail = if are_first_settings(&settings) { detail } else { Detail::Chosen };
+    write_configuration(place, &config, &settings, defaults, detail)?;
     if admitted.cluster_id != barque_pki::cluster_id(&admitted.authority) {
         barque_pki::trust::remember(&config.data_dir, &admitted.cluster_id, &admitted.authority)?;
     }
@@ -295,6 +313,7 @@ pub(crate) struct Newcomer<'a> {
     pub networks: ClusterNetworks,
     pub has_front_proxy: bool,
     pub has_encryption_keys: bool,
+    pub allows_upgrades: bool,
 }
 
 /// A master's configuration over the files in its directory.
@@ -317,8 +336,7 @@ pub(crate) fn configuration(place: &Place, master: Newcomer<'_>) -> Result<Serve
     config.services = master.networks.services;
     config.load_balancers = master.networks.load_balancers;
     config.vip = master.networks.vip;
-    config.defaults = master.networks.defaults;
-    config.upgrades.enabled = Feature::Upgrades.is_default_in(config.defaults);
+    config.upgrades.enabled = master.allows_upgrades;
     config.ingress = master.networks.ingress;
     config.volumes = master.networks.volumes;
     config.failover = master.networks.failover;
@@ -334,28 +352,46 @@ pub(crate) fn configuration(place: &Place, master: Newcomer<'_>) -> Result<Serve
     Ok(config)
 }
 
-fn write_configuration(place: &Place, config: &ServerConfig, detail: Detail) -> Result<(), Error> {
-    let parse = |document| serde_json::from_value::<ServerConfig>(document).ok();
-    Ok(config_file::write(&place.dir.join(MASTER_CONFIG), config, detail, parse)?)
+/// Writes [`own_options`].
+pub(crate) fn write_configuration(
+    place: &Place,
+    config: &ServerConfig,
+    settings: &ClusterSettings,
+    defaults: Option<u8>,
+    detail: Detail,
+) -> Result<(), Error> {
+    let own = own_options(config, settings, defaults);
+    let parse = |document| effective(document, settings, &config.data_dir);
+    Ok(config_file::write(&place.dir.join(MASTER_CONFIG), &own, detail, parse)?)
 }
 
-/// Writes only what the cluster's settings do not say, and no defaults: the file would win over every later change.
-pub(crate) fn write_configuration_over(
-    place: &Place,
-    config: &MasterConfig,
-    settings: &ClusterSettings,
-) -> Result<(), Error> {
-    let mut own = config.document();
-    settings.remove_from(&mut own);
+fn effective(mut document: Value, settings: &ClusterSettings, data_dir: &Path) -> Option<ServerConfig> {
+    settings.underlay(&mut document, data_dir);
+    ServerConfig::parse(document).ok()
+}
+
+/// Only what the cluster's settings do not say: the file would win over every later change.
+///
+/// `defaults` is that of a master of 0.6.0 which has admitted this one. It stays in the file if it switches something
+/// on, because unlike the options that it stands for, it yields to the cluster's settings.
+fn own_options(config: &ServerConfig, settings: &ClusterSettings, defaults: Option<u8>) -> Value {
+    let (mut own, mut held, chosen) = (config.document(), settings.clone(), ClusterSettings::of(config));
+    // Otherwise this master would install an add-on that the admitting master's file switches off.
+    for option in IMPLIED {
+        if chosen.get(option).is_some_and(|value| settings.get(option) != Some(value)) {
+            held.set(option, Value::Null);
+        }
+    }
+    held.remove_from(&mut own);
     if settings.get("vip").is_some() && !config.api.listen.ip().is_unspecified() {
         // It cannot serve that address.
-        own["vip"] = serde_json::Value::Null;
+        own["vip"] = Value::Null;
     }
-    let parse = |mut document: serde_json::Value| {
-        settings.underlay(&mut document, &config.data_dir);
-        MasterConfig::parse(document).ok()
-    };
-    Ok(config_file::write(&place.dir.join(MASTER_CONFIG), &own, Detail::Chosen, parse)?)
+    let Some(defaults) = defaults else { return own };
+    let mut with_defaults = own.clone();
+    with_defaults["defaults"] = json!(defaults);
+    let meaning = |document: &Value| effective(document.clone(), settings, &config.data_dir);
+    if meaning(&with_defaults) == meaning(&own) { own } else { with_defaults }
 }
 
 /// Writes an administrator's kubeconfig. Its current context names `server`, else the
@@ -382,6 +418,42 @@ pub(crate) fn write_kubeconfig(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn config(ingress: Option<bool>) -> ServerConfig {
+        let yaml = "{id: 1, name: m, dataDir: /d, api: {listen: '0.0.0.0:1'}, cluster: {listen: '0.0.0.0:2'}, \
+                    tls: {ca: a, certificate: b, key: c}}";
+        let mut config: ServerConfig = serde_yaml::from_str(yaml).unwrap();
+        config.ingress.enabled = ingress;
+        config
+    }
+
+    #[test]
+    fn the_addons_of_a_new_cluster_are_in_its_settings_and_not_in_the_file() {
+        for (flag, detail) in [(None, Detail::Full), (Some(false), Detail::Full), (Some(false), Detail::Chosen)] {
+            let settings = first_settings(&config(flag), detail);
+            assert!(are_first_settings(&settings));
+            let own = own_options(&config(flag), &settings, None);
+            assert!(own.pointer("/ingress/enabled").is_none() && own.get("defaults").is_none(), "{own}");
+            let running = effective(own, &settings, Path::new("/d")).unwrap();
+            assert_eq!((running.ingress.enabled, running.load_balancers.enabled), (flag.or(Some(true)), Some(true)));
+        }
+    }
+
+    #[test]
+    fn a_joining_master_has_the_ingress_of_the_one_that_admits_it() {
+        let (none, new) = (ClusterSettings::default(), ClusterSettings::for_new_cluster());
+        for (admitting, settings, defaults, in_file, expected) in [
+            (Some(true), &new, None, (false, false), Some(true)),
+            (Some(false), &new, None, (true, false), Some(false)),
+            (None, &none, Some(4), (false, true), Some(true)),
+            (None, &none, Some(1), (false, false), None),
+            (Some(true), &new, Some(4), (false, false), Some(true)),
+        ] {
+            let own = own_options(&config(admitting), settings, defaults);
+            assert_eq!((own["ingress"]["enabled"].is_boolean(), own.get("defaults").is_some()), in_file, "{own}");
+            assert_eq!(effective(own, settings, Path::new("/d")).unwrap().ingress.enabled, expected);
+        }
+    }
 
     #[test]
     fn a_replacement_discards_only_the_files_of_an_interrupted_join() {

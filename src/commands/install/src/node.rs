@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use barque_admin::bootstrap::{self, RequestError};
 use barque_admin::join::{NodeAdmitted, NodeAsked};
-use barque_admin::messages::{Joining, NodeAdmission};
+use barque_admin::messages::NodeAdmission;
 use barque_admin::pace::Pace;
 use barque_admin::paths::NODE_CONFIG;
 use barque_admin::routes::JoinNode;
-use barque_config::Defaults;
-use barque_config::generations::Feature;
+use barque_agent::Options;
 use barque_eviction::shutdown::ShutdownOptions;
-use barque_node_client::NodeConfig;
-use barque_node_client::options::{Options, Tls};
+use barque_node_client::Tls;
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{errln, files, outln};
 use barque_settings::UpgradesConfig;
@@ -71,7 +69,7 @@ impl Joined {
 pub fn check_absent(dir: &Path) -> Result<(), Error> {
     let config = dir.join(NODE_CONFIG);
     if config.exists() {
-        return Err(Error::NodeExists { name: NodeConfig::read(&config)?.options.node_name, config });
+        return Err(Error::NodeExists { name: Options::read(&config)?.node_name, config });
     }
     Ok(())
 }
@@ -93,8 +91,7 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     files::create_dir(&spec.dir)?;
     let dir = std::path::absolute(&spec.dir).map_err(Error::file("find", &spec.dir))?;
     let names: Vec<String> = std::iter::once(identity.address.clone()).chain(identity.also.iter().cloned()).collect();
-    let (key, admitted, defaults) =
-        request_certificate(&identity.name, &names, invitation, spec.approval_timeout).await?;
+    let (key, admitted) = request_certificate(&identity.name, &names, invitation, spec.approval_timeout).await?;
     let paths = CertificatePaths::new(&dir, "agent");
     let ca = dir.join("ca.crt");
     files::write_secret(&paths.key, key.as_bytes())?;
@@ -102,6 +99,7 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
     files::write(&ca, admitted.authority.as_bytes())?;
     let options = Options {
         node_name: identity.name.clone(),
+        mount_namespaces: admitted.mounts_namespaces(),
         masters: admitted.masters,
         data_dir: spec.data_dir.clone(),
         tls: Tls { ca, cert: paths.certificate, key: paths.key, ..Tls::default() },
@@ -115,23 +113,20 @@ pub async fn join(spec: &Spec, invitation: &Invitation, detail: Detail) -> Resul
         upgrades: UpgradesConfig { enabled: admitted.upgrades_enabled },
         ..Options::default()
     };
-    let known = defaults.min(Defaults::LATEST.into());
-    let options = options.with_defaults(Defaults::try_from(known).unwrap_or_default());
-    let (mut config, path) = (NodeConfig::from(options), dir.join(NODE_CONFIG));
-    config.mount_namespaces = defaults >= Feature::MountNamespaces.generation();
-    config_file::write(&path, &config.document(), detail, |document| NodeConfig::parse(document).ok())?;
+    let path = dir.join(NODE_CONFIG);
+    config_file::write(&path, &options.document(), detail, |document| Options::parse(document).ok())?;
     let issued = barque_pki::inspect::first(&admitted.certificate).map(|issued| issued.names).unwrap_or_default();
     let requested = names.iter().map(|name| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string()));
-    Ok(Joined { path, options: config.options, withheld: requested.filter(|name| !issued.contains(name)).collect() })
+    Ok(Joined { path, options, withheld: requested.filter(|name| !issued.contains(name)).collect() })
 }
 
-/// Has a new key certified for a node. Returns the key (PEM), the response, and the cluster's generation of defaults.
+/// Has a new key certified for a node. Returns the key (PEM) and the response.
 pub(crate) async fn request_certificate(
     name: &str,
     names: &[String],
     invitation: &Invitation,
     approval_timeout: Duration,
-) -> Result<(String, NodeAdmitted, u8), Error> {
+) -> Result<(String, NodeAdmitted), Error> {
     let Invitation { token, server, .. } = invitation;
     let (key, request) = barque_pki::request_for(&Subject::node(name, names))?;
     let asked = NodeAsked {
@@ -140,15 +135,15 @@ pub(crate) async fn request_certificate(
         name: name.to_owned(),
         names: names.to_vec(),
         request,
+        replace: invitation.replaces.clone(),
     };
     let remote = bootstrap::connect(server, token).await?;
     let start = Instant::now();
     let mut told = false;
     let mut pace = Pace::for_approval();
     loop {
-        let body = Joining { asked: asked.clone(), replace: invitation.replaces.clone() };
-        let waits_for = match invitation.post(&remote, JoinNode { body }).await? {
-            NodeAdmission::Admitted { node, defaults } => return Ok((key, node, defaults)),
+        let waits_for = match invitation.post(&remote, JoinNode { body: asked.clone() }).await? {
+            NodeAdmission::Admitted(node) => return Ok((key, node)),
             NodeAdmission::Pending { waits_for } => waits_for,
         };
         if !told {

@@ -65,13 +65,13 @@ pub async fn master(config: &ServerConfig, admin: Option<&Remote>) -> Result<(),
 }
 
 /// A node takes Pods, according to the first of the masters that responds.
-pub async fn node(options: &barque_node_client::options::Options, masters: &[Remote]) -> Result<(), String> {
+pub async fn node(options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
     node_at(options, masters, None, None).await
 }
 
 /// As [`node`], and its Node reports `address` and `zone`.
 pub async fn node_at(
-    options: &barque_node_client::options::Options,
+    options: &barque_agent::Options,
     masters: &[Remote],
     address: Option<IpAddr>,
     zone: Option<&str>,

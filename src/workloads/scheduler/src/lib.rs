@@ -9,6 +9,7 @@
 pub mod affinity;
 pub mod budget;
 pub mod config;
+pub mod config_file;
 pub mod defaults;
 pub mod devices;
 mod dry_run;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use barque_admin::operations::Kind;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
-use barque_backup::History;
+use barque_backup::{Bundle, History};
 use barque_pipeline::pipeline::{IDENTITY_LABEL, IDENTITY_NAMESPACE};
 use barque_raft::recovery::{self, Plan, RecoveryError, Restored};
 use barque_raft::{Options, TooNew, feature_level};
@@ -19,6 +19,7 @@ use barque_raft_model::vault::Vault;
 use barque_store::tables::{self, COUNTERS, Counter, DecodeError, MEMBERS, NEXT_MEMBER, OnRestore, Stage, registry};
 use barque_store::{Limits, MasterId, Op, Record, Remembered, Replica, Revision, Snapshot};
 
+use crate::migrate;
 use crate::restore::last_seen::{LastSeen, put};
 use crate::restore::preview::{Preview, Target};
 use crate::restore::{former_masters, volumes};
@@ -54,8 +55,8 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// Reads a stream of format 1 to its end.
-    pub fn read(input: impl Read, vault: &Vault) -> Result<Self, RecoveryError> {
+    /// Reads a stream of format 1 to its end. `bundle` is the backup's, after [`migrate::bundle`], if it was unsealed.
+    pub fn read(input: impl Read, vault: &Vault, bundle: Option<&Bundle>) -> Result<Self, RecoveryError> {
         let (header, contents) = Reader::open(input)?.contents(vault)?;
         let mut replica = Replica::new(Limits::default());
         replica.restore(barque_store::Restored {
@@ -63,11 +64,12 @@ impl Objects {
             objects: contents.objects,
             ..barque_store::Restored::default()
         });
-        let snapshot = replica.state().clone();
+        let mut snapshot = replica.state().clone();
         let level = feature_level(&snapshot);
         if level > FEATURE_LEVEL {
             return Err(RecoveryError::Refused(TooNew { level, reads: FEATURE_LEVEL }.to_string()));
         }
+        migrate::settings(&mut snapshot, bundle).map_err(refused)?;
         let old_members = member_names(&snapshot, &header.members)?;
         Ok(Self {
             header,

@@ -29,13 +29,13 @@ fn backup(revision: u64, ids: &[u64], records: &[(&str, &str, Value)]) -> Object
         bytes.extend(writer.add(Item::Object(Arc::new(record))).unwrap_or_default());
     }
     bytes.extend(writer.finish());
-    Objects::read(bytes.as_slice(), &Vault::default()).unwrap()
+    Objects::read(bytes.as_slice(), &Vault::default(), None).unwrap()
 }
 
 fn restored(backup: Objects, target: Target<'_>) -> Objects {
     let ops = backup.changes(target).unwrap();
     let rewritten = backup.rewrite(ops, Timestamp::from_second(1_800_000_000).unwrap());
-    Objects::read(rewritten.as_slice(), &Vault::default()).unwrap()
+    Objects::read(rewritten.as_slice(), &Vault::default(), None).unwrap()
 }
 
 fn settings(version: u64, settings: &Value) -> Value {

@@ -111,8 +111,7 @@ fn every_printed_command_parses() {
     for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
         let code = code(&path);
         for found in commands(&definition, &code) {
-            // There it says what a generation changes.
-            if NAMES.contains(&found) || (found == "cluster upgrade" && path.ends_with("generations.rs")) {
+            if NAMES.contains(&found) {
                 continue;
             }
             let template = TEMPLATES.iter().find(|(start, _)| found.starts_with(start));

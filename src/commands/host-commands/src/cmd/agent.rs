@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use barque_agent::Agent;
+use barque_agent::options::{RuntimeOptions, SimulatedOptions};
+use barque_agent::{Agent, Options};
 use barque_config::{ConfigError, Source};
-use barque_node_client::NodeConfig;
-use barque_node_client::options::{RuntimeOptions, SimulatedOptions};
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{parent, shutdown};
 use barque_settings::AgentError;
@@ -59,17 +58,17 @@ pub enum AgentCommandError {
 ///
 /// # Errors
 /// When it cannot start, or its runtime is gone for good.
-pub fn run(runtime: tokio::runtime::Runtime, config: NodeConfig) -> Result<(), AgentCommandError> {
-    let _held = PidFile::take(&config.options.data_dir)?;
+pub fn run(runtime: tokio::runtime::Runtime, config: Options) -> Result<(), AgentCommandError> {
+    let _held = PidFile::take(&config.data_dir)?;
     shutdown::run_to_end(runtime, serve(config))
 }
 
-async fn serve(config: NodeConfig) -> Result<(), AgentCommandError> {
+async fn serve(config: Options) -> Result<(), AgentCommandError> {
     let token = CancellationToken::new();
     shutdown::on_signal(&token).map_err(AgentCommandError::Signals)?;
     tokio::spawn(parent::watch(token.clone()));
-    tokio::spawn(barque_install::keep_certificate_valid(config.options.clone()));
-    if matches!(config.options.runtime, RuntimeOptions::Docker(_)) {
+    tokio::spawn(barque_install::keep_certificate_valid(config.clone()));
+    if matches!(config.runtime, RuntimeOptions::Docker(_)) {
         super::dns_server::enable(&config);
     }
     Ok(Agent::serve(config, token).await?)
@@ -79,19 +78,18 @@ async fn serve(config: NodeConfig) -> Result<(), AgentCommandError> {
 ///
 /// # Errors
 /// When file or overrides are not valid.
-pub fn configuration(args: &AgentArgs) -> Result<NodeConfig, ConfigError> {
+pub fn configuration(args: &AgentArgs) -> Result<Options, ConfigError> {
     let source = Source::read(&args.config, &args.set)?.strict(args.check).with_flags(args.count.map(|_| "count"));
-    let config = NodeConfig::load(source, |config| apply_flags(config, args))?;
-    config.check()?;
-    for master in config.options.masters.iter().filter(|master| master.ends_with(":6443") || !master.contains(':')) {
+    let config = Options::load(source, |config| apply_flags(config, args))?;
+    for master in config.masters.iter().filter(|master| master.ends_with(":6443") || !master.contains(':')) {
         let message = format!("option masters: check {master}: agents use the cluster port, 6444 by default");
         barque_config::source::warn(&args.config, message);
     }
     Ok(config)
 }
 
-fn apply_flags(config: &mut NodeConfig, args: &AgentArgs) -> Result<(), ConfigError> {
-    let runtime = &mut config.options.runtime;
+fn apply_flags(config: &mut Options, args: &AgentArgs) -> Result<(), ConfigError> {
+    let runtime = &mut config.runtime;
     match (args.runtime, &*runtime) {
         (Some(RuntimeKind::Simulated), RuntimeOptions::Docker(_)) => {
             *runtime = RuntimeOptions::Simulated(SimulatedOptions::default());
@@ -108,7 +106,7 @@ fn apply_flags(config: &mut NodeConfig, args: &AgentArgs) -> Result<(), ConfigEr
             }
         }
     }
-    Ok(config.options.check()?)
+    Ok(config.check()?)
 }
 
 #[cfg(test)]
@@ -119,7 +117,7 @@ mod tests {
     fn the_sample_for_agents_is_valid() {
         let config = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../cluster-configs/agent.yaml");
         let args = AgentArgs { config, check: true, runtime: None, count: None, set: Vec::new() };
-        let options = configuration(&args).unwrap().options;
+        let options = configuration(&args).unwrap();
         assert_eq!((options.node_name.as_str(), options.masters.len()), ("worker-1", 3));
         assert!(matches!(options.runtime, RuntimeOptions::Docker(_)));
     }

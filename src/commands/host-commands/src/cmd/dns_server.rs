@@ -4,8 +4,8 @@ use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use barque_agent::Options;
 use barque_config::LogConfig;
-use barque_node_client::NodeConfig;
 use barque_process::parent;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
@@ -24,9 +24,9 @@ pub struct DnsServerArgs {
 }
 
 /// Makes the agent of this process serve DNS through this command.
-pub fn enable(config: &NodeConfig) {
+pub fn enable(config: &Options) {
     barque_agent::services::dns::use_separate_process();
-    if let Err(error) = save_log_config(&config.log, &config.options.data_dir) {
+    if let Err(error) = save_log_config(&config.log, &config.data_dir) {
         tracing::warn!(%error, "cannot pass the log settings on to the DNS process");
     }
 }

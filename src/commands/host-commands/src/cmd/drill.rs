@@ -12,10 +12,9 @@ use crate::cmd::{dump_trial, restore_flags};
 use crate::devtools::drill;
 
 /// Runs the drill.
-pub async fn run(DrillCommand { mut args, output, restore, .. }: DrillCommand) -> Result<(), Box<dyn Error>> {
-    args.base.json |= output == Output::Json;
-    let Some(source) = &restore.restore else { return Ok(drill::execute(args).await?) };
-    let args = args.base;
+pub async fn run(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
+    args.json |= output == Output::Json;
+    let Some(source) = &restore.restore else { return Ok(drill::run(args).await?) };
     let credentials = restore_flags::credentials(&restore.credentials);
     // Before the backups are read, which may take hours.
     let cluster = if restore.load_dumps {
@@ -23,7 +22,7 @@ pub async fn run(DrillCommand { mut args, output, restore, .. }: DrillCommand) -
     } else {
         None
     };
-    let restore::DrillOutcome { report, volumes, plan, .. } =
+    let restore::DrillOutcome { report, volumes, plan } =
         restore::run_drill(source.as_deref(), &credentials, &args.remote, restore_flags::plan_options(&restore.plan))
             .await?;
     let output = if args.json { Output::Json } else { Output::Text };

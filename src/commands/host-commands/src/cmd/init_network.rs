@@ -2,8 +2,8 @@
 
 use barque_admin::join::ClusterNetworks;
 use barque_config::{
-    Defaults, FailoverConfig, IngressConfig, NfsExport, PodNetworkBackend, PodNetworksConfig, ServicesConfig,
-    VolumesConfig, WireGuardConfig,
+    FailoverConfig, IngressConfig, NfsExport, PodNetworkBackend, PodNetworksConfig, ServicesConfig, VolumesConfig,
+    WireGuardConfig,
 };
 use clap::{Args, ValueEnum};
 
@@ -61,11 +61,11 @@ impl NetworkArgs {
         self.addons.apply(&mut ingress, &mut load_balancers);
         ClusterNetworks {
             pod_networks,
-            defaults: Defaults::LATEST,
+            defaults: None,
             vip: self.virtual_ips.vip,
             load_balancers,
             ingress,
-            volumes: VolumesConfig { nfs: self.nfs.clone() },
+            volumes: VolumesConfig { nfs: self.nfs.clone(), ceph: None },
             failover: FailoverConfig::default(),
             wireguard: WireGuardConfig { enabled: self.wireguard.then_some(true), ..WireGuardConfig::default() },
             services,

@@ -115,6 +115,6 @@ pub async fn run(args: InstallArgs) -> Result<(), Error> {
                 Ok(())
             }
         }
-        None => install::run(&request).await,
+        None => install::install(&request, None, restore::PlanOptions::default()).await,
     }
 }

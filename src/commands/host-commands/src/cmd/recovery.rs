@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use barque_api::world::World;
+use barque_backup::RecoveryKey;
 use barque_ceph_volumes::adoption_hint;
 use barque_client::shared::output::Output;
 use barque_client::shared::remedy::quoted;
 use barque_client::shared::{self, CommandError};
+use barque_cluster_backups::migrate;
 use barque_cluster_backups::restore::{LastSeen, Objects, Target, running_master};
 use barque_config::{ConfigError, ServerConfig};
 use barque_master_core::error::ServerError;
@@ -195,13 +197,14 @@ fn open(args: &RestoreArgs, config: &ServerConfig, seen: Option<&LastSeen>) -> R
         Some(path) => shared::vault(Some(path))?,
         None => own_keys(config)?,
     };
-    let (mut backup, mut vault) = shared::open_with(&args.from, args.recovery_key.as_deref(), keys)?;
-    let id = backup.key_id();
-    let stored = seen.zip(id.as_deref()).and_then(|(seen, id)| seen.recovery_key(id).ok()?);
-    if let Some(key) = stored.filter(|_| args.recovery_key.is_none()) {
-        vault = backup.unseal(&key).map_err(CommandError::from)?.vault;
+    let given = args.recovery_key.as_deref().map(RecoveryKey::load).transpose().map_err(CommandError::from)?;
+    let (mut backup, mut vault) = shared::open_with(&args.from, None, keys)?;
+    let (id, mut bundle) = (backup.key_id(), None);
+    if let Some(key) = given.or_else(|| seen?.recovery_key(id.as_deref()?).ok()?) {
+        let unsealed = backup.unseal(&key).map_err(CommandError::from)?;
+        (vault, bundle) = (unsealed.vault, Some(migrate::bundle(unsealed.bundle)));
     }
-    Objects::read(backup, &vault).map_err(|error| match error {
+    Objects::read(backup, &vault, bundle.as_ref()).map_err(|error| match error {
         RecoveryError::Backup(BackupError::MissingKey(_)) => {
             let file = "--backup-keys with the encryption keys of its time".to_owned();
             let flags = id.map_or(file.clone(), |id| format!("--recovery-key with the key {id}, or {file}"));

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{ConfigError, MasterConfig, ServerConfig, Source};
+use barque_config::{ConfigError, ServerConfig, Source};
 use barque_master_core::error::ServerError;
 use barque_process::outln;
-use barque_settings_rollout::Reload;
+use barque_settings_rollout::{Loaded, Reload};
 use clap::Args;
 
 use crate::logging;
@@ -81,10 +81,10 @@ pub struct ServerArgs {
 /// # Errors
 /// When file or overrides are not valid.
 pub fn configuration(args: &ServerArgs) -> Result<ServerConfig, ConfigError> {
-    Ok(load(args, None)?.0.base)
+    Ok(load(args, None)?.config)
 }
 
-fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(MasterConfig, Vec<String>), ConfigError> {
+fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<Loaded, ConfigError> {
     let flags = [
         ("member", args.member.is_some()),
         ("member-address", !args.member_address.is_empty()),
@@ -107,13 +107,11 @@ fn load(args: &ServerArgs, settings: Option<&ClusterSettings>) -> Result<(Master
         {
             overridden.push(tokens);
         }
-        let mut config = MasterConfig::parse(document)?;
-        config.base = with_flags(config.base, args)?;
-        // A block that earlier releases ignored may name a file that is gone.
-        if args.check || source.has_repeats() {
-            barque_master_core::policy_files::check_all(&config, args.check)?;
+        let config = with_flags(ServerConfig::parse(document)?, args)?;
+        if args.check {
+            barque_master_core::policy_files::check(&config, true)?;
         }
-        Ok((config, overridden))
+        Ok(Loaded { config, overridden })
     })
 }
 
@@ -158,7 +156,7 @@ fn with_flags(mut config: ServerConfig, args: &ServerArgs) -> Result<ServerConfi
         config.auth.token_file.clone_from(&args.token_file);
     }
     config.settle();
-    config.check()?;
+    barque_master_core::options::check(&config)?;
     Ok(config)
 }
 
@@ -170,7 +168,7 @@ fn set<T: Clone>(slot: &mut T, value: Option<&T>) {
 
 /// Runs until the master is told to stop.
 pub fn run(args: &ServerArgs) -> Result<(), Box<dyn Error>> {
-    let (config, _) = load(args, None).inspect_err(|_| launch_upgraded(args))?;
+    let config = configuration(args).inspect_err(|_| launch_upgraded(args))?;
     if args.check {
         outln!("ok");
         return Ok(());

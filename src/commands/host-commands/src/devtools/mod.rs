@@ -2,6 +2,5 @@
 //! `barque drill` injects faults and measures their impact on clients.
 
 pub mod addons;
-mod compat;
 pub mod dev;
 pub mod drill;

@@ -3,7 +3,7 @@
 //! Code opens such a span with `error_span!(target: "barque_span", parent: None, ..)`, so that it is
 //! enabled at every level. Most spans log nothing, so their values are only copied until a line needs
 //! them. `tracing-subscriber` would format them at once, and print them before the message, where
-//! readers of the released formats expect the target.
+//! readers of the log expect the target.
 
 use std::fmt;
 

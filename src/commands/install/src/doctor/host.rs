@@ -1,9 +1,9 @@
 //! Checks of an installed node's links, routes and firewalls.
 
 use barque_admin::checks::Finding;
+use barque_agent::Options;
 use barque_network::host::{self, Problem};
 use barque_network::topology::Topology;
-use barque_node_client::options::Options;
 
 use super::network::firewall::denies_input;
 use crate::program::run;

@@ -23,8 +23,8 @@ use barque_admin::join::ClusterNetworks;
 use barque_admin::paths::{MASTER_DIR, NODE_DATA, NODE_DIR};
 use barque_admin::remote::Remote;
 use barque_admin::routes::GetFullStatus;
+use barque_agent::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
 use barque_model::member::MemberRole;
-use barque_node_client::options::{DEFAULT_DOCKER_SOCKET, RuntimeOptions};
 use barque_process::errors::chain;
 use barque_process::{err, pidfile};
 use futures::future::join_all;
@@ -81,7 +81,7 @@ impl NodeTarget {
         Self { data_dir, listen, docker_socket: Some(DEFAULT_DOCKER_SOCKET.to_owned()) }
     }
 
-    fn of(options: &barque_node_client::options::Options) -> Self {
+    fn of(options: &barque_agent::Options) -> Self {
         let docker_socket = match &options.runtime {
             RuntimeOptions::Docker(docker) => Some(docker.socket.clone()),
             RuntimeOptions::Simulated(_) => None,
@@ -274,7 +274,7 @@ pub async fn examine(
         node: installed.node.as_ref().map(NodeTarget::of).or_else(|| roles.node.then(new_node)),
     };
     let mut report = before_install(&target).await;
-    if installed.master.as_ref().is_some_and(|it| !it.ingress.is_enabled(it.defaults)) {
+    if installed.master.as_ref().is_some_and(|it| !it.ingress.is_enabled()) {
         report.findings.retain(|it| it.check != ingress::CHECK);
     }
     report.findings.extend(of_network(installed, &target).await?);
@@ -288,10 +288,7 @@ pub async fn examine(
     let minimums = [target.master.is_some().then_some(member), target.node.is_some().then_some(capacity::NODE)];
     report.findings.push(capacity::check(&minimums.into_iter().flatten().collect::<Vec<_>>()));
     if let Some(node) = target.node.as_ref().filter(|node| node.docker_socket.is_some()) {
-        let unjoined = barque_node_client::options::Options {
-            data_dir: node.data_dir.clone(),
-            ..barque_node_client::options::Options::default()
-        };
+        let unjoined = barque_agent::Options { data_dir: node.data_dir.clone(), ..barque_agent::Options::default() };
         report.findings.push(watchdog::check(installed.node.as_ref().unwrap_or(&unjoined)));
         let is_encrypted =
             barque_agent::stored_topology(&node.data_dir).is_some_and(|it| it.settings.encryption().is_some());
@@ -410,7 +407,7 @@ async fn cluster_findings(admin: &Remote) -> Vec<Finding> {
         Ok(Some(health)) => {
             health.findings.into_iter().map(|it| Finding::warn("cluster", it.problem, it.remedy)).collect()
         }
-        Ok(None) => unchecked("the master runs an older version"),
+        Ok(None) => unchecked("the master sent no findings"),
         Err(error) => unchecked(&chain(&error)),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The machine connects to each member. It also listens on its own ports for a moment, and asks each master to
 //! connect to them. Only a port that is known to be closed is a failure. What cannot be tested is a warning, so
-//! that a member that is down, or of an older version, blocks neither a join nor its own replacement.
+//! that a member that is down blocks neither a join nor its own replacement.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -140,11 +140,11 @@ async fn check_links(
 ) -> Result<Vec<Finding>, Error> {
     let Invitation { token, server, replaces } = invitation;
     let remote = bootstrap::connect(server, token).await?;
-    let first = match remote.call(CheckJoinPorts::request(request.clone())).await {
+    let first = match remote.call(CheckJoinPorts { body: request.clone() }).await {
         Ok(reply) => reply.body,
-        // An older master also refuses an unknown route as unauthorized. The join reports a bad token.
-        Err(CallError::TooOld { .. } | CallError::Refused { code: 401 | 403, .. }) => {
-            let why = format!("{server} runs an older version, or refuses the token");
+        // The join reports a bad token.
+        Err(CallError::Refused { code: 401 | 403, .. }) => {
+            let why = format!("{server} refuses the token");
             return Ok(vec![unchecked("the ports between this machine and the masters", &why)]);
         }
         Err(CallError::Refused { message, .. }) => return Err(RequestError::Refused(message).into()),
@@ -240,7 +240,7 @@ impl Links<'_> {
 
     async fn ask(&self, url: &str) -> Result<PortReport, Error> {
         let remote = bootstrap::connect(url, &self.invitation.token).await?;
-        let request = CheckJoinPorts::request(self.request.clone());
+        let request = CheckJoinPorts { body: self.request.clone() };
         Ok(remote.call_with(request, Options::once(RESPONSE_TIMEOUT)).await?.body)
     }
 }
@@ -317,13 +317,20 @@ mod tests {
         let token = Token { id: String::new(), secret: String::new(), authority: String::new() };
         let request = PortCheck::new(&token, String::new(), Vec::new());
         let invitation = Invitation { token, server: String::new(), replaces: None };
-        let first = PortReport::new(Entrant::Voter, "m1".to_owned(), Vec::new(), Vec::new());
+        let first =
+            PortReport { role: Entrant::Voter, answered_by: "m1".to_owned(), reached: Vec::new(), members: Vec::new() };
         let links = Links { invitation: &invitation, request, ports: Vec::new(), needs_api: true, first: &first };
         for (responds, expected) in [
             (true, format!("FAIL  ports     this machine cannot connect to m2 at {closed}")),
             (false, "WARN  ports     not checked: the ports between this machine and m2".to_owned()),
         ] {
-            let member = MemberPorts::new("m2".to_owned(), closed.clone(), String::new(), false, responds);
+            let member = MemberPorts {
+                name: "m2".to_owned(),
+                address: closed.clone(),
+                url: String::new(),
+                witness: false,
+                responds,
+            };
             let report = links.with(&member).await.into_iter().collect::<Report>().to_string();
             assert!(report.contains(&expected), "{report}");
         }

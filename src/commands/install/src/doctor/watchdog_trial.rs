@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use barque_agent::containers::Containers;
 use barque_agent::docker::labels;
+use barque_agent::options::{Options, RuntimeOptions};
 use barque_agent::pods_with_mounted_namespaces;
-use barque_node_client::options::{Options, RuntimeOptions};
 use barque_process::pidfile;
 use barque_settings::AgentError;
 use barque_watchdog::{Directory, Survived};
@@ -124,7 +124,7 @@ impl<'a> WatchdogTest<'a> {
         };
         Err(match ended? {
             Survived::NoReset(waited) => WatchdogTestError::NoReset(waited),
-            _ => WatchdogTestError::Interrupted,
+            Survived::Interrupted => WatchdogTestError::Interrupted,
         })
     }
 }

@@ -38,12 +38,7 @@ pub fn check(request: &Request, installed: &Installed) -> Result<Vec<String>, Er
             lines.extend(of_cluster(&request.networks, &networks_of(config)));
         }
     } else if installed.node.is_some() && has_cluster_flags {
-        let defaults = ClusterNetworks {
-            pod_networks: PodNetworksConfig::vxlan(),
-            defaults: request.networks.defaults,
-            ..ClusterNetworks::default()
-        };
-        if !of_cluster(&request.networks, &defaults).is_empty() {
+        if !of_cluster(&request.networks, &new_cluster()).is_empty() {
             lines.push(ignored("the options for a new cluster", "repeat this command on a master, which says how"));
         }
     }
@@ -103,13 +98,20 @@ fn of_master(given: &Place, config: &ServerConfig) -> Vec<String> {
     lines.into_iter().flatten().collect()
 }
 
+/// What a cluster has that was installed without flags.
+fn new_cluster() -> ClusterNetworks {
+    let mut networks = ClusterNetworks { pod_networks: PodNetworksConfig::vxlan(), ..ClusterNetworks::default() };
+    (networks.ingress.enabled, networks.load_balancers.enabled) = (Some(true), Some(true));
+    networks
+}
+
 fn networks_of(config: &ServerConfig) -> ClusterNetworks {
     ClusterNetworks {
         pod_networks: config.pod_networks.clone(),
         services: config.services.clone(),
         load_balancers: config.load_balancers.clone(),
         vip: config.vip,
-        defaults: config.defaults,
+        defaults: None,
         ingress: config.ingress.clone(),
         volumes: config.volumes.clone(),
         failover: config.failover.clone(),
@@ -148,13 +150,13 @@ fn of_cluster(given: &ClusterNetworks, held: &ClusterNetworks) -> Vec<String> {
             "--disable ingress",
             "ingress.enabled",
             json!(false),
-            ingress.enabled == Some(false) && held.ingress.is_enabled(held.defaults),
+            ingress.enabled == Some(false) && held.ingress.is_enabled(),
         ),
         (
             "--disable load-balancer",
             "loadBalancers.enabled",
             json!(false),
-            balancers.enabled == Some(false) && held.load_balancers.is_enabled(held.defaults),
+            balancers.enabled == Some(false) && held.load_balancers.is_enabled(),
         ),
         (
             "--ingress-image",
@@ -210,13 +212,10 @@ fn of_names(request: &Request, installed: &Installed) -> Result<Option<String>, 
 
 #[cfg(test)]
 mod tests {
-    use barque_config::Defaults;
-
     use super::*;
 
     fn networks(edit: impl FnOnce(&mut ClusterNetworks)) -> ClusterNetworks {
-        let pod_networks = PodNetworksConfig::vxlan();
-        let mut networks = ClusterNetworks { pod_networks, defaults: Defaults::LATEST, ..ClusterNetworks::default() };
+        let mut networks = new_cluster();
         edit(&mut networks);
         networks
     }

@@ -10,8 +10,8 @@ use crate::error::Error;
 
 /// Reads a file. One with repeated keys is refused, because an edit could drop one of their blocks.
 pub fn open(path: &Path) -> Result<Document, Error> {
-    let is_plain = !Source::read(path, &[])?.has_repeats();
-    Document::parse(&files::read_text(path)?).filter(|_| is_plain).ok_or_else(|| Error::Uneditable(path.to_owned()))
+    Source::read(path, &[])?;
+    Document::parse(&files::read_text(path)?).ok_or_else(|| Error::Uneditable(path.to_owned()))
 }
 
 /// Replaces a file atomically, or the target of a link.
@@ -35,6 +35,6 @@ mod tests {
         save(&link, "a: {b: 1}\na: {c: 1}\n").unwrap();
         assert!(link.is_symlink());
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
-        assert!(matches!(open(&file), Err(Error::Uneditable(_))));
+        assert!(matches!(open(&file), Err(Error::Config(_))));
     }
 }

@@ -79,11 +79,7 @@ impl Pending {
     }
 
     /// As [`ready::node`], and the Node has its address and zone.
-    pub async fn node_is_ready(
-        &self,
-        options: &barque_node_client::options::Options,
-        masters: &[Remote],
-    ) -> Result<(), String> {
+    pub async fn node_is_ready(&self, options: &barque_agent::Options, masters: &[Remote]) -> Result<(), String> {
         let address = self.address.as_ref().and_then(|it| it.parse::<IpAddr>().ok());
         ready::node_at(
             options,

@@ -10,10 +10,10 @@ use barque_admin::bootstrap::RequestError;
 use barque_admin::join::NodeAdmitted;
 use barque_admin::paths::{NODE_CONFIG, NODE_DIR};
 use barque_admin::remote::RemoteError;
+use barque_agent::Options;
 use barque_agent::node::ZONE;
 use barque_network::addresses::can_be_external;
 use barque_node_client::masters::{SAVED_MASTERS, last_known};
-use barque_node_client::options::Options;
 use barque_process::errors::chain;
 use barque_process::{errln, files, outln};
 use serde_json::json;
@@ -57,7 +57,7 @@ impl<'a> Update<'a> {
             (Err(error), Some(invitation)) if invitation.replaces.is_none() && may_be_the_certificate(&error) => {
                 let (name, names) = (&self.old.node_name, std::slice::from_ref(&identity.address));
                 match crate::node::request_certificate(name, names, invitation, approval_timeout).await {
-                    Ok((key, admitted, _)) => self.credentials.insert((key, admitted)).1.masters.clone(),
+                    Ok((key, admitted)) => self.credentials.insert((key, admitted)).1.masters.clone(),
                     Err(
                         error @ (Error::Request(RequestError::Http { .. }) | Error::Remote(RemoteError::Http { .. })),
                     ) => return keep_masters(&error),
@@ -66,7 +66,8 @@ impl<'a> Update<'a> {
             }
             (Err(error), Some(_)) => return keep_masters(&error),
         };
-        if masters.iter().collect::<BTreeSet<_>>() != last_known(self.old).iter().collect::<BTreeSet<_>>() {
+        let known = last_known(&self.old.data_dir, &self.old.masters);
+        if masters.iter().collect::<BTreeSet<_>>() != known.iter().collect::<BTreeSet<_>>() {
             outln!("The masters are at {}", masters.join(", "));
             (self.new.masters, self.forgets_masters) = (masters, true);
         }

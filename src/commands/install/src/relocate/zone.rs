@@ -5,9 +5,9 @@
 
 use barque_admin::remote::Remote;
 use barque_admin::routes::{ReleaseRestartLock, TakeRestartLock};
+use barque_agent::Options;
 use barque_agent::node::ZONE;
 use barque_config::ServerConfig;
-use barque_node_client::options::Options;
 use barque_process::errors::chain;
 use barque_process::{errln, pidfile};
 use reqwest::Method;
@@ -35,12 +35,12 @@ impl RestartLock {
             refused("without the CA key it cannot ask whether that is safe, which `barque cluster status` shows")
         })?;
         let member = config.name.clone();
-        admin.call(TakeRestartLock::request(member.clone())).await.map_err(|error| refused(&chain(&error)))?;
+        admin.call(TakeRestartLock { member: member.clone() }).await.map_err(|error| refused(&chain(&error)))?;
         Ok(Some(Self { admin, member }))
     }
 
     pub async fn release(self) {
-        if let Err(error) = self.admin.call(ReleaseRestartLock::request(self.member.clone())).await {
+        if let Err(error) = self.admin.call(ReleaseRestartLock { member: self.member.clone() }).await {
             errln!("warning: other masters cannot restart until this one's lock expires: {}", chain(&error));
         }
     }

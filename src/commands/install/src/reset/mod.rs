@@ -15,8 +15,8 @@ use barque_admin::network::abridged;
 use barque_admin::pace::Pace;
 use barque_admin::paths::{MASTER_CONFIG, MASTER_DATA, MASTER_DIR, NODE_CONFIG, NODE_DATA, NODE_DIR};
 use barque_agent::docker::teardown;
-use barque_api::legacy;
-use barque_node_client::options::RuntimeOptions;
+use barque_agent::options::RuntimeOptions;
+use barque_api::previous_release::without_force_hint;
 use barque_process::errors::chain;
 use barque_process::{errln, outln, pidfile};
 use nix::sys::signal::{Signal, kill};
@@ -310,16 +310,12 @@ impl Plan {
         outln!("Removing master {} from the cluster", master.name);
         match cluster.remove_member(master.id).await {
             Ok(()) => Ok(true),
-            Err(error) => self.refuse(legacy::commands::without_force_hint(&chain(&error))).map(|()| false),
+            Err(error) => self.refuse(without_force_hint(&chain(&error))).map(|()| false),
         }
     }
 
     /// Returns the command that is left to the operator, if any.
-    async fn delete_node(
-        &self,
-        node: &barque_node_client::options::Options,
-        containers_removed: bool,
-    ) -> Option<String> {
+    async fn delete_node(&self, node: &barque_agent::Options, containers_removed: bool) -> Option<String> {
         let name = &node.node_name;
         let command = format!("kubectl delete node {name}  # unless another machine has taken that name");
         if barque_agent::is_copy(&node.data_dir) {
@@ -364,7 +360,7 @@ impl Plan {
     }
 
     /// Whether the containers are known to be gone.
-    async fn clean_node(&self, node: &barque_node_client::options::Options) -> Result<bool, Error> {
+    async fn clean_node(&self, node: &barque_agent::Options) -> Result<bool, Error> {
         let Some(socket) = self.docker_socket() else { return Ok(true) };
         outln!("Removing containers, mounts, firewall rules and links");
         // Either file may be lost.
@@ -479,10 +475,7 @@ mod tests {
             is_last_master: false,
             is_duplicate: false,
         };
-        let node = barque_node_client::options::Options {
-            node_name: "n1".into(),
-            ..barque_node_client::options::Options::default()
-        };
+        let node = barque_agent::Options { node_name: "n1".into(), ..barque_agent::Options::default() };
         assert!(plan.delete_node(&node, false).await.unwrap().starts_with("# Containers may still run on n1"));
         assert!(plan.delete_node(&node, true).await.unwrap().starts_with("kubectl delete node n1 "));
     }

@@ -4,9 +4,8 @@ use std::path::Path;
 
 use barque_api::world::World;
 use barque_backup::Bundle;
+use barque_config::ServerConfig;
 use barque_config::cluster_settings::{self, ClusterSettings};
-use barque_config::{MasterConfig, ServerConfig};
-use barque_input::from_value;
 use barque_master_core::policy_files;
 use barque_model::member::MemberRole;
 use barque_pki::certificates::FRONT_PROXY_AUTHORITY;
@@ -33,20 +32,21 @@ pub(super) fn write(
     backup: &Opened,
     identity: &Identity,
     place: &Place,
-) -> Result<(MasterConfig, ClusterSettings), Error> {
+) -> Result<(ServerConfig, ClusterSettings), Error> {
     let bundle = &backup.bundle;
     let pki = std::path::absolute(&place.dir).map_err(Error::file("find", &place.dir))?.join(PKI);
     let old = bundle.unpack_settings(&pki.join(NAMED_FILES))?;
-    let defaults = from_value(old["defaults"].clone()).unwrap_or_default();
     let newcomer = Newcomer {
         id: backup.objects.new_member_id().0,
         name: &identity.name,
         zone: &identity.zone,
         role: MemberRole::Voter,
         advertise: barque_config::advertised(&identity.address, place.cluster_listen.port())?,
-        networks: barque_admin::join::ClusterNetworks { defaults, ..Default::default() },
+        networks: barque_admin::join::ClusterNetworks::default(),
         has_front_proxy: bundle.front_proxy_ca.is_some(),
         has_encryption_keys: bundle.encryption_keys.is_some(),
+        // Unless the old master did.
+        allows_upgrades: false,
     };
     let machine = master::configuration(place, newcomer)?;
     let stored = read_settings(backup.objects.snapshot()).map_err(|error| RecoveryError::Refused(error.to_string()))?;
@@ -62,8 +62,8 @@ pub(super) fn write(
         cluster_settings::propose(&config.data_dir, &settings, "restore")?;
     }
     // Only now are the files there that the options name.
-    config.check()?;
-    policy_files::check_all(&config, false).map_err(Error::BackupSettings)?;
+    barque_master_core::options::check(&config)?;
+    policy_files::check(&config, false).map_err(Error::BackupSettings)?;
     Ok((config, settings))
 }
 
@@ -72,7 +72,7 @@ pub(super) fn write_trial(backup: &Opened, directory: &Path) -> Result<ServerCon
     let place = Place { dir: directory.to_owned(), data_dir: directory.join("data"), ..Place::default() };
     let identity =
         Identity { name: "drill".to_owned(), address: "127.0.0.1".to_owned(), also: Vec::new(), zone: String::new() };
-    Ok(write(&Restore { vip: Some(None), ..Restore::default() }, backup, &identity, &place)?.0.base)
+    Ok(write(&Restore { vip: Some(None), ..Restore::default() }, backup, &identity, &place)?.0)
 }
 
 /// The new master as the cluster's only member.
@@ -93,7 +93,7 @@ fn configure(
     stored: &ClusterSettings,
     restore: &Restore,
     overrides: &[(&str, Value)],
-) -> Result<(MasterConfig, ClusterSettings), Error> {
+) -> Result<(ServerConfig, ClusterSettings), Error> {
     let mut document = json!(machine);
     if let (Some(all), Value::Object(old)) = (document.as_object_mut(), old) {
         all.extend(old);
@@ -115,7 +115,7 @@ fn configure(
     }
     settings.remove_from(&mut document);
     settings.underlay(&mut document, &machine.data_dir);
-    let mut config = MasterConfig::parse(document).map_err(Error::BackupSettings)?;
+    let mut config = ServerConfig::parse(document).map_err(Error::BackupSettings)?;
     if let Some(vip) = restore.vip {
         config.vip = vip;
         settings.set("vip", json!(vip));
@@ -134,7 +134,7 @@ fn with_file_options(stored: &ClusterSettings, document: &Value, machine: &Serve
     let mut bare = json!(machine);
     cluster_settings::keep_machine_options(&mut bare);
     stored.underlay(&mut bare, &machine.data_dir);
-    let spelled_out = MasterConfig::parse(bare).map(|config| config.document());
+    let spelled_out = ServerConfig::parse(bare).map(|config| config.document());
     let implied = spelled_out.map(|document| ClusterSettings::chosen_in(&document)).unwrap_or_default();
 
     let mut own = document.clone();
@@ -221,11 +221,11 @@ mod tests {
         assert_eq!((config.id, config.storage.reserve_mib), (103, 7));
         assert_eq!(config.vip, "198.51.100.9".parse().ok());
         assert_eq!(config.storage.encryption_keys, machine().storage.encryption_keys);
-        assert!(config.base.auth.token_file.unwrap().starts_with("/new/settings"));
+        assert!(config.auth.token_file.unwrap().starts_with("/new/settings"));
 
         let overrides = [("auth", Value::Null), ("backup.keep", json!(9))];
         let (config, _) = configure(&machine(), old.clone(), &stored, &Restore::default(), &overrides).unwrap();
-        assert_eq!((config.backups().keep, config.base.auth.token_file), (9, None));
+        assert_eq!((config.backups().keep, config.auth.token_file), (9, None));
 
         let moved = Restore { vip: Some(None), pools: Some(Vec::new()), ..Restore::default() };
         let (config, settings) = configure(&machine(), old, &stored, &moved, &[]).unwrap();

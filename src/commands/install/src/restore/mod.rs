@@ -36,7 +36,7 @@ pub use self::drill::{DrillOutcome, Rehearsal, run_drill};
 pub use self::source::Credentials;
 use self::source::Opened;
 pub use self::volumes::{PlanOptions, ReadVolume};
-pub use crate::compat::{rehearse, rehearse_with_plan, rehearse_with_volumes, write, write_with_plan};
+use crate::config_file::Detail;
 use crate::doctor::Preflight as _;
 use crate::error::Error;
 use crate::master::{self, Identity, PKI, Place};
@@ -148,7 +148,7 @@ pub async fn write_master(
     let restored =
         backup.objects.restore(&options, master_files::member(&config), &survivors, World::system().now())?;
     // Last: with it the machine counts as set up.
-    master::write_configuration_over(place, &config, &settings)?;
+    master::write_configuration(place, &config, &settings, None, Detail::Chosen)?;
 
     outln!("Restored {} objects; {} is the only master", restored.objects, config.name);
     if !foreign.is_empty() {
@@ -176,7 +176,7 @@ pub async fn write_master(
             );
         }
     }
-    Ok(config.base)
+    Ok(config)
 }
 
 /// Deletes the Nodes that the restore on this machine has found absent, and so declares their machines off.

@@ -172,7 +172,8 @@ impl Fetched {
         if bundle.ca_key.is_none() {
             return Err(Error::NoKeysInBackup(self.location.clone()));
         }
-        let objects = Objects::read(backup, &vault).map_err(|error| self.unusable(error))?;
+        let bundle = barque_cluster_backups::migrate::bundle(bundle);
+        let objects = Objects::read(backup, &vault, Some(&bundle)).map_err(|error| self.unusable(error))?;
         Ok(Opened { location: self.location.clone(), bundle, objects, key_notes: Vec::new(), overrides: Vec::new() })
     }
 }

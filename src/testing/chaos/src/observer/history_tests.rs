@@ -34,7 +34,10 @@ fn history([status, writes, watching, application]: [&str; 4]) -> History {
     watch.streams.push(("m1".to_owned(), at(0)..closed));
     let statuses = seconds(status).map(|(second, sign)| match sign {
         '.' => (at(second), Some(Vec::new())),
-        '!' => (at(second), Problem::all_of(&json!({"problems": ["the disk of m12 hangs"]}))),
+        '!' => (
+            at(second),
+            Problem::all_of(&json!({"problems": ["the disk of m12 hangs"], "findings": [{"code": "QuorumUnfit"}]})),
+        ),
         _ => (at(second), None),
     });
     History {

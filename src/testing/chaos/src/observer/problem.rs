@@ -61,24 +61,23 @@ pub(super) enum Symptom {
 #[derive(Debug, Clone)]
 pub(super) struct Problem {
     pub line: String,
-    /// Versions before 0.4.0 send none. Their problems explain everything.
-    pub code: Option<String>,
+    pub code: String,
 }
 
 impl Problem {
     /// Those of a full status, whose findings are in the order of its problems.
     pub fn all_of(status: &Value) -> Option<Vec<Self>> {
         let problems = status["problems"].as_array()?.iter().enumerate().map(|(index, line)| {
-            let code = status["findings"][index]["code"].as_str().map(str::to_owned);
+            let code = status["findings"][index]["code"].as_str()?.to_owned();
             Some(Self { line: line.as_str()?.to_owned(), code })
         });
         let advisory = status["findings"].as_array().into_iter().flatten().filter(|it| it["code"] == CPU_SHORT);
         // Without its line, it does not count as naming a machine that has another fault.
-        problems.chain(advisory.map(|_| Some(Self { line: String::new(), code: Some(CPU_SHORT.to_owned()) }))).collect()
+        problems.chain(advisory.map(|_| Some(Self { line: String::new(), code: CPU_SHORT.to_owned() }))).collect()
     }
 
     pub fn is_advisory(&self) -> bool {
-        self.code.as_deref() == Some(CPU_SHORT)
+        self.code == CPU_SHORT
     }
 
     pub fn names_any(&self, names: &[&str]) -> bool {
@@ -87,8 +86,7 @@ impl Problem {
 
     /// Whether it is a possible cause of a symptom, in the status of the master `reporter`.
     pub fn explains(&self, symptom: Symptom, reporter: &str) -> bool {
-        let Some(code) = self.code.as_deref() else { return true };
-        let is_in = |groups: &[&[&str]]| groups.iter().any(|group| group.contains(&code));
+        let is_in = |groups: &[&[&str]]| groups.iter().any(|group| group.contains(&self.code.as_str()));
         match symptom {
             Symptom::LateWrites => is_in(&[NO_QUORUM, MASTER_FAULTS, REFUSED_WRITES, LATE_WRITES]),
             Symptom::RefusedWrites => is_in(&[NO_QUORUM, MASTER_FAULTS, REFUSED_WRITES]),

@@ -60,43 +60,43 @@ impl<C: ?Sized> Clone for LoadBalancers<C> {
     }
 }
 
-impl<C: BalancerSettings + ?Sized> LoadBalancers<C> {
-    /// The ports that the machines need, each with its user, and the masters' addresses.
-    pub fn own(&self) -> (BTreeMap<(Protocol, u16), String>, Vec<IpAddr>) {
-        let cluster = self.configured();
-        (cluster.used_ports, cluster.used_addresses.into_keys().collect())
-    }
+/// The ports that the machines need, each with its user, and the masters' addresses. See [`Masters`].
+pub fn own<C: BalancerSettings + ?Sized>(
+    config: &C,
+    masters: &[String],
+) -> (BTreeMap<(Protocol, u16), String>, Vec<IpAddr>) {
+    let cluster = configured(config, masters);
+    (cluster.used_ports, cluster.used_addresses.into_keys().collect())
+}
 
-    /// The pools, and what Barque itself uses.
-    fn configured(&self) -> Cluster {
-        let config = &self.config;
-        let mut cluster = Cluster {
-            pools: config.load_balancers().pools.clone(),
-            node_ports: config.services().node_ports().ok(),
-            ..Cluster::default()
-        };
-        let mut reserve = |protocol, number, user: &str| cluster.used_ports.insert((protocol, number), user.to_owned());
-        for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
-            for number in &config.load_balancers().reserved_ports {
-                reserve(protocol, *number, "the machines (loadBalancers.reservedPorts)");
-            }
+/// The pools, and what Barque itself uses.
+fn configured<C: BalancerSettings + ?Sized>(config: &C, masters: &[String]) -> Cluster {
+    let mut cluster = Cluster {
+        pools: config.load_balancers().pools.clone(),
+        node_ports: config.services().node_ports().ok(),
+        ..Cluster::default()
+    };
+    let mut reserve = |protocol, number, user: &str| cluster.used_ports.insert((protocol, number), user.to_owned());
+    for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
+        for number in &config.load_balancers().reserved_ports {
+            reserve(protocol, *number, "the machines (loadBalancers.reservedPorts)");
         }
-        reserve(Protocol::Tcp, PROBE_PORT, "the agents");
-        reserve(Protocol::Udp, config.pod_networks().vxlan_port, "the Pod network");
-        for number in config.wireguard_port().into_iter().flat_map(|port| [port, port.saturating_add(1)]) {
-            reserve(Protocol::Udp, number, "the Pod network");
-        }
-        let own = config.listeners().map(|it| it.to_string());
-        for (host, port) in (self.masters)().iter().chain(&own).filter_map(|it| it.rsplit_once(':')) {
-            if let Ok(number) = port.parse() {
-                reserve(Protocol::Tcp, number, "the masters");
-            }
-            if let Ok(address) = host.trim_matches(['[', ']']).parse() {
-                cluster.used_addresses.insert(address, "a master".to_owned());
-            }
-        }
-        cluster
     }
+    reserve(Protocol::Tcp, PROBE_PORT, "the agents");
+    reserve(Protocol::Udp, config.pod_networks().vxlan_port, "the Pod network");
+    for number in config.wireguard_port().into_iter().flat_map(|port| [port, port.saturating_add(1)]) {
+        reserve(Protocol::Udp, number, "the Pod network");
+    }
+    let own = config.listeners().map(|it| it.to_string());
+    for (host, port) in masters.iter().chain(&own).filter_map(|it| it.rsplit_once(':')) {
+        if let Ok(number) = port.parse() {
+            reserve(Protocol::Tcp, number, "the masters");
+        }
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            cluster.used_addresses.insert(address, "a master".to_owned());
+        }
+    }
+    cluster
 }
 
 #[async_trait]
@@ -245,7 +245,8 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
     }
 
     pub fn cluster(&self, picture: &Picture, services: &[Arc<Record>], requests: &[Request]) -> Cluster {
-        let mut cluster = Cluster { revision: picture.revision().0, ..self.options.configured() };
+        let configured = configured(&*self.options.config, &(self.options.masters)());
+        let mut cluster = Cluster { revision: picture.revision().0, ..configured };
         for record in services {
             let Ok(service) = record.typed::<Service>() else { continue };
             let user = format!("Service {}", record.key().object);

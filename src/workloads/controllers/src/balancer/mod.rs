@@ -18,6 +18,6 @@ mod tests;
 mod virtual_ips;
 
 pub use annotations::ignored_annotations;
-pub use controller::{LoadBalancers, Masters};
+pub use controller::{LoadBalancers, Masters, own};
 pub use finalizer::CleanupFinalizer;
 pub use model::Candidate;

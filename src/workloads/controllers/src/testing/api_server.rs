@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::world::{World, format_time};
 use barque_api::{Object, Reason, Registry, StatusError};
-use barque_runtime::client::STALE_TERM;
+use barque_runtime::client::{STALE_TERM, STALE_TERM_CAUSE};
 use barque_runtime::{Client, DeleteOptions, EventSource, Propagation, Record, Snapshot, Term, Write, WriteKind};
 use barque_store::{Draft, Key, MemoryStore, Op, Precondition, RequestId, Store, Txn, TxnOutcome};
 use futures::FutureExt;
@@ -73,7 +73,7 @@ impl TestClient {
         {
             let mut state = self.state.lock();
             if state.crashed || state.term != term {
-                return Err(StatusError::new(Reason::Conflict, STALE_TERM));
+                return Err(StatusError::new(Reason::Conflict, STALE_TERM).with_cause(STALE_TERM_CAUSE, STALE_TERM));
             }
             if state.budget == Some(0) {
                 state.crashed = true;

@@ -34,8 +34,6 @@ pub enum TrialError {
     Exposed(#[from] Exposure),
     #[error("cannot create the scratch {kind}")]
     Create { kind: String, source: RemoteError },
-    #[error("the masters are too old to load dumps")]
-    TooOld,
     #[error("the scratch claim cannot be restored: {0}")]
     Restore(String),
     #[error("the restore command has failed {attempts} times: {problem}")]

@@ -28,7 +28,7 @@ pub enum Progress {
 /// `claim` is `None` while the backups route does not list it.
 pub fn judge(claim: Option<&ClaimBackups>, pod: &Object) -> Result<Progress, TrialError> {
     if let Some(claim) = claim {
-        let lineage = claim.lineage.as_ref().ok_or(TrialError::TooOld)?;
+        let lineage = &claim.lineage;
         if let Some(error) = claim.restore.as_ref().and_then(|restore| restore.error.clone()) {
             return Err(TrialError::Restore(error));
         }
@@ -112,7 +112,6 @@ mod tests {
             (failing(0), "Succeeded", "Ended"),
             (restored(json!({"isProvisional": true}), None), "Running", "Loading"),
             (restored(json!({}), Some("not loaded")), "Running", "the cluster has given up the load: not loaded"),
-            (restored(Value::Null, None), "Running", "the masters are too old to load dumps"),
             (restored(json!({}), None), "Running", "Loaded"),
         ] {
             let state: ClaimBackups = serde_json::from_value(claim.clone()).unwrap();

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::layout::CLEANUP_DIRECTORY;
 use super::{DOCKER_SOCKET, DevError, hosts, network, process, user_command};
 
-/// Makes `barque dev` the cleanup process. It is no subcommand, because `DevAction` is released.
+/// Makes `barque dev` the cleanup process.
 pub const VARIABLE: &str = "BARQUE_DEV_CLEANUP";
 const EXIT_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -96,7 +96,7 @@ async fn sweep(dir: &Path, local_docker: bool) -> Result<(), DevError> {
 
 /// Removes a cluster's containers and Service rules, or says how to do that later.
 pub async fn remove_containers(socket: &str, cluster_id: &str) {
-    if let Err(error) = barque_agent::remove_cluster_containers_at(socket, cluster_id).await {
+    if let Err(error) = barque_agent::remove_cluster_containers(socket, cluster_id).await {
         errln!("the cluster's containers could not be removed: {}", errors::chain(&error));
         errln!("To remove them, start and stop this cluster again once Docker works.");
     }

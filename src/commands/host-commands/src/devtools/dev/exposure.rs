@@ -3,8 +3,10 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
+use barque_config::cluster_settings::ClusterSettings;
 use barque_config::{MasterOverlay, PoolConfig};
 use barque_process::outln;
+use serde_json::Value;
 
 use super::args::DevArgs;
 use super::hosts::DevHost;
@@ -36,16 +38,17 @@ fn has_web_server(address: Option<IpAddr>) -> bool {
 
 impl Exposure {
     /// Fills in `ingress` and `loadBalancers`. `bridge` is the machine's address on Docker's bridge.
+    /// `settings` are the cluster's, and `has_addons` counts where they say nothing.
     pub fn settle(
         args: &DevArgs,
         with_docker: bool,
         bridge: Option<IpAddr>,
         hosts: &[DevHost],
+        settings: &ClusterSettings,
+        has_addons: bool,
         overlay: &mut MasterOverlay,
     ) -> Self {
-        let defaults = overlay.defaults.unwrap_or_default();
-        let (ingress, balancers) =
-            (overlay.ingress.get_or_insert_default(), overlay.load_balancers.get_or_insert_default());
+        let (ingress, balancers) = (&mut overlay.config.ingress, &mut overlay.config.load_balancers);
         args.addons.apply(ingress, balancers);
         let node = hosts.first().map(|host| host.address).or(bridge);
         if args.virtual_ips
@@ -58,16 +61,25 @@ impl Exposure {
         }
         let has_services = with_docker && node.is_some() && pod_network::may_change_rules();
         // Traefik reaches the API through a Service, and does not run on a simulated node.
-        if (!has_services || args.simulated_nodes > 0) && ingress.is_enabled(defaults) {
+        if (!has_services || args.simulated_nodes > 0) && has_addons {
             ingress.enabled.get_or_insert(false);
         }
+        // The files say only what the settings do not, since they win over every later change.
+        let settle = |own: &mut Option<bool>, option: &str| {
+            let held = settings.get(option).and_then(Value::as_bool);
+            if held.is_none() && has_addons {
+                own.get_or_insert(true);
+            }
+            own.or(held)
+        };
+        let has_ingress = settle(&mut ingress.enabled, "ingress.enabled").unwrap_or(false);
+        let has_balancers =
+            settle(&mut balancers.enabled, "loadBalancers.enabled").unwrap_or(!balancers.pools.is_empty());
         if !with_docker {
             Self::Nothing
-        } else if !has_services || !balancers.is_enabled(defaults) {
+        } else if !has_services || !has_balancers {
             Self::PortForward
-        } else if ingress.is_enabled(defaults)
-            && !(hosts.is_empty() && balancers.pools.is_empty() && has_web_server(bridge))
-        {
+        } else if has_ingress && !(hosts.is_empty() && balancers.pools.is_empty() && has_web_server(bridge)) {
             Self::Ingress { image: ingress.image().to_owned(), address: node.filter(|_| balancers.pools.is_empty()) }
         } else {
             Self::LoadBalancer

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use barque_chaos::hosts::{Bed, BedError, BedOptions, Host, HostSpec, WATCHDOG_TIMEOUT};
-use barque_config::Defaults;
-use barque_config::generations::Feature;
+use barque_chaos::hosts::{Bed, BedError, BedOptions, Host, HostSpec};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +14,8 @@ use super::args::DevArgs;
 use super::{DevError, remembered};
 
 pub const FILE: &str = "hosts.json";
+/// Of the hosts' watchdogs: what an agent asks of a real device.
+pub const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What decides the hosts' addresses, which certificates and the Raft membership name.
 #[derive(Serialize, Deserialize)]
@@ -76,13 +76,8 @@ pub fn check(args: &DevArgs) -> Result<(), DevError> {
     Ok(Bed::check(args.agents() > 0)?)
 }
 
-/// The timeout of the hosts' watchdogs: what an agent of that generation asks of a real device.
-pub fn watchdog_timeout(defaults: Defaults) -> Duration {
-    if Feature::StrictFencing.is_default_in(defaults) { Duration::from_secs(3) } else { WATCHDOG_TIMEOUT }
-}
-
 /// Boots the hosts, if the cluster has any, with the addresses that they had before.
-pub fn boot(dir: &Path, args: &DevArgs, defaults: Defaults) -> Result<(Option<Bed>, Vec<DevHost>), DevError> {
+pub fn boot(dir: &Path, args: &DevArgs) -> Result<(Option<Bed>, Vec<DevHost>), DevError> {
     let earlier = if remembered::is_new(dir) { None } else { same_topology(dir, args)? };
     let Some(count) = args.hosts else {
         // A first start that failed may have left it.
@@ -98,8 +93,15 @@ pub fn boot(dir: &Path, args: &DevArgs, defaults: Defaults) -> Result<(Option<Be
         })
         .collect();
     let range = earlier.map(|topology| topology.range);
-    let options = BedOptions { hosts: specs.clone(), routed: true, dir: Some(dir.join("hosts")), range };
-    let bed = Bed::start_with_watchdog_timeout(options, watchdog_timeout(defaults))?;
+    let options = BedOptions {
+        hosts: specs.clone(),
+        routed: true,
+        dir: Some(dir.join("hosts")),
+        range,
+        watchdog_timeout: Some(WATCHDOG_TIMEOUT),
+        ..BedOptions::default()
+    };
+    let bed = Bed::start(options)?;
     if let Some(distance) = args.distance() {
         bed.set_distance(distance)?;
     }

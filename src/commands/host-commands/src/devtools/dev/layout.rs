@@ -5,17 +5,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use barque_admin::kubeconfig::{self, Endpoint};
+use barque_agent::options::{Options, RuntimeOptions, SimulatedOptions};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_chaos::hosts::{Bed, WATCHDOG};
 use barque_chaos::network::Network;
-use barque_config::cluster_settings::{self, seed_new_cluster};
+use barque_config::cluster_settings::{self, ClusterSettings};
+use barque_config::migrate::IMPLIED;
 use barque_config::{
-    ApiConfig, ClusterConfig, ConnectionsConfig, FrontProxyConfig, MasterConfig, MasterOverlay, MemberConfig,
-    ServerConfig, ServicesConfig, TlsConfig,
+    ApiConfig, ClusterConfig, ConnectionsConfig, FrontProxyConfig, MasterOverlay, MemberConfig, ServerConfig, TlsConfig,
 };
 use barque_model::member::MemberRole;
-use barque_node_client::NodeConfig;
-use barque_node_client::options::{Options, RuntimeOptions, SimulatedOptions, Tls};
+use barque_node_client::Tls;
 use barque_pki::{Authority, CertificatePaths, Subject};
 use barque_process::pidfile::{self, PidFile, PidFileError};
 use barque_process::{errln, files};
@@ -144,7 +144,9 @@ impl Layout {
         let dir = directory(args)?;
         let mut overlay = args.config.as_deref().map(MasterOverlay::read).transpose()?.unwrap_or_default();
         let is_new = super::remembered::is_new(&dir);
-        let defaults = *overlay.defaults.get_or_insert(super::remembered::defaults(&dir)?);
+        let has_addons = super::remembered::has_addons(&dir)?;
+        let mut settings =
+            if is_new { ClusterSettings::for_new_cluster() } else { cluster_settings::local(&dir.join("m1")) };
         let directory = dir.join("pki");
         let authority = Authority::open_or_create(&directory, now)?;
         if is_new {
@@ -164,9 +166,15 @@ impl Layout {
             _ => MemberRole::Witness,
         };
         let names: Vec<String> = (1..=total).map(|id| format!("m{id}")).collect();
-        let (bed, hosts) = hosts::boot(&dir, args, defaults)?;
+        let (bed, hosts) = hosts::boot(&dir, args)?;
         let pod_network = PodNetwork::settle(&dir, args, with_docker, containers_reach.is_some(), &mut overlay)?;
-        let exposure = Exposure::settle(args, with_docker, containers_reach, &hosts, &mut overlay);
+        let exposure =
+            Exposure::settle(args, with_docker, containers_reach, &hosts, &settings, has_addons, &mut overlay);
+        // A new cluster's settings leave out what the files decide, which a later start may decide otherwise.
+        let chosen = ClusterSettings::of(&overlay.config);
+        for option in IMPLIED.into_iter().filter(|option| is_new && chosen.get(option).is_some()) {
+            settings.set(option, Value::Null);
+        }
         // Masters take the hosts in turn, and so do agents; both count from 1.
         let host_of = |number: u16| hosts.iter().cycle().nth(usize::from(number - 1));
         let zone_of = |number: u16| match host_of(number) {
@@ -200,8 +208,10 @@ impl Layout {
             let api = address(id, API_PORT, shared, id)?;
             let cluster = address(id, CLUSTER_PORT, LOOPBACK, total + id)?;
             let mut member = prepare_master(&dir, master, &masters, api, cluster, &authority, &overlay, now)?;
-            if is_new && master.role != MemberRole::Witness {
-                seed_new_cluster(&member.data_dir, id == 1)?;
+            if is_new && id == 1 {
+                cluster_settings::propose(&member.data_dir, &settings, "install")?;
+            } else if is_new && master.role != MemberRole::Witness {
+                cluster_settings::inherit(&member.data_dir, &settings)?;
             }
             member.space = network.as_ref().map(|network| network.space(&master.name));
             member.host = host_of(id).cloned();
@@ -210,9 +220,8 @@ impl Layout {
         let serving = masters.iter().filter(|m| m.role != MemberRole::Witness);
         let addresses: Vec<_> = serving.map(|m| m.address.clone()).collect();
         if with_docker {
-            let settings = cluster_settings::local(&members[0].data_dir);
             let of_cluster = settings.get("nodes.mountNamespaces").and_then(Value::as_bool);
-            let mounts_namespaces = overlay.nodes.mount_namespaces.or(of_cluster) == Some(true);
+            let mounts_namespaces = overlay.config.nodes.mount_namespaces.or(of_cluster) != Some(false);
             for index in 1..=args.agents() {
                 let name = format!("node-{index}");
                 let (zone, on) = (zone_of(index), host_of(index));
@@ -233,17 +242,13 @@ impl Layout {
                 }
                 // A host has one watchdog, and the machine's own would reset the developer's machine.
                 let fencing = if usize::from(index) <= hosts.len() {
-                    config = config.with_defaults(defaults);
-                    json!({"watchdog": WATCHDOG, "watchdogTimeoutSeconds": hosts::watchdog_timeout(defaults).as_secs()})
+                    json!({"watchdog": WATCHDOG, "watchdogTimeoutSeconds": hosts::WATCHDOG_TIMEOUT.as_secs()})
                 } else {
                     json!({"watchdog": "off"})
                 };
-                let mut more = vec![("fencing", fencing)];
                 // The machine's own engine would need a script in the developer's /usr/local.
-                if mounts_namespaces && on.is_some() {
-                    more.push(("mountNamespaces", json!(true)));
-                }
-                members.push(prepare_agent(config, more, &authority, &overlay, on, vec![name], now)?);
+                config.mount_namespaces = mounts_namespaces && on.is_some();
+                members.push(prepare_agent(config, Some(fencing), &authority, &overlay, on, vec![name], now)?);
             }
         }
         let stand_in = if with_docker { 0 } else { u32::from(args.agents()) };
@@ -256,7 +261,7 @@ impl Layout {
             config.max_pods = args.simulated_max_pods;
             config.sessions_per_connection = args.simulated_sharing.into();
             let nodes = (0..count).map(|number| format!("{name}-{number}")).collect();
-            members.push(prepare_agent(config, Vec::new(), &authority, &overlay, on, nodes, now)?);
+            members.push(prepare_agent(config, None, &authority, &overlay, on, nodes, now)?);
         }
 
         let administrator = CertificatePaths::new(&directory, "admin");
@@ -354,7 +359,7 @@ fn prepare_master(
     let data_dir = dir.join(&master.name);
     let paths = CertificatePaths::new(&data_dir.join("pki"), "master");
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), master.name.clone(), api.ip().to_string()];
-    names.extend(overlay.services.as_ref().and_then(ServicesConfig::api_address));
+    names.extend(overlay.config.services.api_address());
     let mut subject = Subject::master(master.id, &names);
     if master.role == MemberRole::Witness {
         subject.alternative_names = vec![master.name.clone()];
@@ -364,21 +369,21 @@ fn prepare_master(
     let front = CertificatePaths::new(&data_dir.join("pki"), "front-proxy");
     Authority::open_or_create(&front_directory, now)?.ensure(&front, &Subject::front_proxy(), now)?;
     let ca = dir.join("pki").join("ca.crt");
-    let mut config = MasterConfig::from(ServerConfig::minimal(
+    let mut config = ServerConfig::minimal(
         master.id,
         &master.name,
         data_dir.clone(),
         ApiConfig { listen: api, advertise: None },
         ClusterConfig { listen: cluster, advertise: None },
         TlsConfig { ca, ca_key: None, certificate: paths.certificate, key: paths.key },
-    ));
+    );
     // Nobody but the relay here has to notice that a master goes.
     config.connections = ConnectionsConfig { drain_delay_ms: 100, ..ConnectionsConfig::default() };
     config.members = masters.to_vec();
     config.front_proxy =
         Some(FrontProxyConfig { ca: front_directory.join("ca.crt"), certificate: front.certificate, key: front.key });
     config.settle();
-    overlay.apply(&mut config);
+    overlay.apply(&mut config)?;
     let serves = config.role() != MemberRole::Witness;
     if config.storage.encryption_keys.is_none() {
         let shared = dir.join("pki").join(ENCRYPTION_KEYS);
@@ -389,7 +394,7 @@ fn prepare_master(
         }
         config.storage.encryption_keys = Some(if serves { shared } else { own });
     }
-    config.check()?;
+    barque_master_core::options::check(&config)?;
     let path = data_dir.join("server.yaml");
     write_yaml(&path, &config)?;
     Ok(Member {
@@ -441,8 +446,8 @@ fn simulated(count: u32, process: u8) -> RuntimeOptions {
 }
 
 fn prepare_agent(
-    options: Options,
-    more: Vec<(&str, Value)>,
+    mut options: Options,
+    fencing: Option<Value>,
     authority: &Authority,
     overlay: &MasterOverlay,
     on: Option<&DevHost>,
@@ -459,12 +464,11 @@ fn prepare_agent(
     authority.ensure(&paths, &subject, now)?;
     let (name, data_dir) = (options.node_name.clone(), options.data_dir.clone());
     let zone = options.zones.first().cloned().unwrap_or_default();
-    let mut config = NodeConfig::from(options);
-    config.log = overlay.log.clone().unwrap_or_default();
+    options.log.clone_from(&overlay.config.log);
     let path = data_dir.join("agent.yaml");
-    let mut document = config.document();
-    for (option, value) in more {
-        document[option] = value;
+    let mut document = options.document();
+    if let Some(fencing) = fencing {
+        document["fencing"] = fencing;
     }
     write_yaml(&path, &document)?;
     Ok(Member {

@@ -56,6 +56,9 @@ const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// Why a development cluster does not start or go on.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
+    /// A check before the start has failed.
+    #[error(transparent)]
+    Preflight(#[from] preflight::Refusal),
     /// The directory cannot be used.
     #[error("cannot use directory {}", path.display())]
     Directory {

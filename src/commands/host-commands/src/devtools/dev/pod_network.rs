@@ -46,7 +46,7 @@ impl PodNetwork {
         local_engine: bool,
         overlay: &mut MasterOverlay,
     ) -> Result<Self, DevError> {
-        if overlay.pod_networks.is_some() {
+        if overlay.has("podNetworks") {
             return Ok(Self::default());
         }
         let too_many = args.simulated_nodes.saturating_add(args.agents().into()) > MAX_NODES;
@@ -55,7 +55,7 @@ impl PodNetwork {
                 let text = format!("more than {MAX_NODES} nodes need a larger Pod range: set podNetworks in --config");
                 return Err(DevError::Refused(text));
             }
-            overlay.pod_networks = Some(PodNetworksConfig::vxlan());
+            overlay.config.pod_networks = PodNetworksConfig::vxlan();
             return Ok(Self::default());
         }
         let off = |why| Ok(Self { off_because: Some(why), _reservation: None });
@@ -67,7 +67,7 @@ impl PodNetwork {
             return Ok(Self::default());
         } else if !remembered::is_new(dir) {
             return off("the cluster was created without it (--fresh creates a new one)");
-        } else if barque_config::switched_off(overlay.duties.as_deref().unwrap_or_default())?.contains("nodeipam") {
+        } else if barque_config::switched_off(&overlay.config.duties)?.contains("nodeipam") {
             return off("--config switches the nodeipam controller off");
         } else if too_many {
             return off("so many nodes need a larger range (set podNetworks in --config)");
@@ -77,7 +77,7 @@ impl PodNetwork {
             return off("it needs root and nftables");
         } else {
             let Ok(mut taken) = machine_routes() else { return off("it needs iproute2 to choose a range") };
-            let services = overlay.services.iter().flat_map(|services| services.cluster_ip_range.split(','));
+            let services = overlay.config.services.cluster_ip_range.split(',');
             taken.extend(services.filter_map(|range| range.trim().parse::<Ipv4Net>().ok()));
             let Some(chosen) = choose(&taken) else {
                 return off("this machine's routes leave no range free (set podNetworks in --config)");
@@ -85,11 +85,11 @@ impl PodNetwork {
             remembered::write(&path, &chosen.0)?;
             chosen
         };
-        overlay.pod_networks = Some(PodNetworksConfig {
+        overlay.config.pod_networks = PodNetworksConfig {
             cluster_cidrs: vec![range.to_string()],
             vxlan_port: PORT_BASE + u16::from(range.network().octets()[1]),
             ..PodNetworksConfig::vxlan()
-        });
+        };
         Ok(Self { off_because: None, _reservation: Some(reservation) })
     }
 }

@@ -22,8 +22,9 @@ const DOCKER_TIMEOUT: Duration = Duration::from_secs(30);
 const SIMULATE: &str = "To run without containers, pass --agents 0 --simulated-nodes 1";
 const START_OVER: &str = "pass --fresh to delete the cluster, or --agents 0 to start only its masters";
 
+/// Why `barque dev` does not begin.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+pub enum Refusal {
     #[error(
         "you have no permission to use Docker at {DOCKER_SOCKET}: join its group with \
          `sudo usermod -aG docker $USER`, and log in again. {SIMULATE}"
@@ -46,13 +47,6 @@ enum Refusal {
     IsolatedWithoutIp,
     #[error("cannot listen on {0}: {1}; free the port, or choose other ports with --base-port")]
     Port(SocketAddr, io::Error),
-}
-
-// `DevError` is released, and cannot gain variants.
-impl From<Refusal> for DevError {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal.to_string())
-    }
 }
 
 /// Whether the machine has a Docker engine. One that exists but cannot be used is an error,

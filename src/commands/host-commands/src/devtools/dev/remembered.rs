@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use barque_config::Defaults;
 use barque_process::files;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,13 +23,10 @@ pub fn is_new(dir: &Path) -> bool {
     !dir.join("m1").join("server.yaml").exists()
 }
 
-/// The generation of default settings with which the cluster was created.
-pub fn defaults(dir: &Path) -> Result<Defaults, DevError> {
-    let path = dir.join("defaults.json");
-    if is_new(dir) {
-        write(&path, &Defaults::LATEST)?;
-    }
-    Ok(read(&path)?.unwrap_or_default())
+/// Whether the cluster has the ingress add-on and load balancers unless it switches them off. Only one that an early
+/// release created lacks them: it has no [`VOTERS_FILE`], and no `defaults.json` with 2 or more.
+pub fn has_addons(dir: &Path) -> Result<bool, DevError> {
+    Ok(is_new(dir) || dir.join(VOTERS_FILE).exists() || read::<u8>(&dir.join("defaults.json"))? >= Some(2))
 }
 
 /// Reads a choice, if one was made.

@@ -5,18 +5,16 @@ mod dev_place;
 mod docker;
 mod docker_place;
 
-use barque_drill::{Drill, DrillError, ExtendedDrillArgs, Place, Prompt};
+use barque_drill::{Drill, DrillArgs, DrillError, Place, Prompt};
 use dev_place::DevPlace;
 use docker_place::DockerPlace;
-
-pub use crate::devtools::compat::{run, run_extended};
 
 /// Runs `barque drill`.
 ///
 /// # Errors
 /// When it cannot be done, and when the cluster failed it.
-pub async fn execute(extended: ExtendedDrillArgs) -> Result<(), DrillError> {
-    let drill = Drill::connect(extended).await?;
+pub async fn run(args: DrillArgs) -> Result<(), DrillError> {
+    let drill = Drill::connect(args).await?;
     let (args, injections) = (drill.args(), drill.injections());
     let place: Box<dyn Place> = match (&args.dir, &args.docker) {
         (Some(dir), _) => Box::new(DevPlace::open(dir, &injections)?),
