@@ -127,20 +127,15 @@ fn document(
 /// Records an Event for each new leader.
 pub struct LeaderEvents {
     store: RaftStore,
-    readiness: Option<Arc<Readiness>>,
+    readiness: Arc<Readiness>,
     /// A leader that regains its quorum runs its controllers again in the same term.
     last_term: AtomicU64,
 }
 
 impl LeaderEvents {
-    /// Of a replica.
-    pub fn new(store: RaftStore) -> Self {
-        Self { store, readiness: None, last_term: AtomicU64::new(0) }
-    }
-
-    /// Leaves out a stall of writes of which this master saw only the end.
-    pub fn with_readiness(self, readiness: Arc<Readiness>) -> Self {
-        Self { readiness: Some(readiness), ..self }
+    /// `readiness` tells of a stall of writes whether this master saw only its end.
+    pub fn new(store: RaftStore, readiness: Arc<Readiness>) -> Self {
+        Self { store, readiness, last_term: AtomicU64::new(0) }
     }
 }
 
@@ -153,7 +148,7 @@ impl Duty for LeaderEvents {
     async fn run(&self, context: DutyContext) {
         let term = context.token.term();
         let is_new = self.last_term.swap(term.0, Ordering::Relaxed) != term.0;
-        if is_new && let Some(note) = election(&self.store, self.readiness.as_deref(), term) {
+        if is_new && let Some(note) = election(&self.store, &self.readiness, term) {
             record_event(&context, "barque", note).await;
         }
         context.token.revoked().await;
@@ -161,13 +156,13 @@ impl Duty for LeaderEvents {
 }
 
 /// How this master came to lead in a term.
-pub(crate) fn election(store: &RaftStore, readiness: Option<&Readiness>, term: Term) -> Option<EventNote> {
+pub(crate) fn election(store: &RaftStore, readiness: &Readiness, term: Term) -> Option<EventNote> {
     let change =
         store.leader_changes().into_iter().rfind(|change| change.leader == store.id() && change.term == term)?;
     // A gap counts from the former leader's last message, which that also sends without a quorum.
     let is_whole = |gap: &Duration| {
         let start = Instant::now().checked_sub(change.age + *gap);
-        readiness.is_none_or(|readiness| start.is_some_and(|start| readiness.had_quorum_until(start)))
+        start.is_some_and(|start| readiness.had_quorum_until(start))
     };
     let mut event = note(&store.status(), &change, store.write_gaps().get(&term).copied().filter(is_whole));
     if let Some(reason) = store.transfer_reason(term) {

@@ -324,11 +324,12 @@ async fn run_master(config: ServerConfig, settings: &Arc<Active>) -> Result<(), 
         restart.clone(),
         Arc::clone(settings),
         operations.clone(),
+        watch,
+        Arc::clone(&built_api),
     )?
-    .with_api(Arc::clone(&built_api))
-    .register_monitored(&mut router, watch);
+    .register(&mut router);
     all.push(monitor);
-    all.push(Arc::new(LeaderEvents::new(store.clone()).with_readiness(Arc::clone(&readiness))));
+    all.push(Arc::new(LeaderEvents::new(store.clone(), Arc::clone(&readiness))));
     let timeline = Arc::new(TimelineService::new(store.clone(), Arc::clone(&readiness)));
     all.push(timeline.clone());
     let duties = tokio::spawn(run_duties(Arc::clone(&replicated), client, world, all, off, duty_token.clone()));

@@ -11,7 +11,6 @@ use barque_model::backoff::Backoff;
 use barque_model::world::World;
 use barque_process::errln;
 use clap::Args;
-use futures::TryFutureExt as _;
 use reqwest::{Method, Response};
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
@@ -325,7 +324,7 @@ impl Remote {
     /// # Errors
     /// When there is no answer, or a refusal.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response, RemoteError> {
-        self.send_within(Options::DEFAULT, method, path, body).await
+        Ok(self.execute(Request::new(method, path, body), Options::DEFAULT, futures::future::ok).await?)
     }
 
     /// Asks for something that may take as long as it takes to arrive.
@@ -341,14 +340,6 @@ impl Remote {
         self.execute(Request::new(Method::GET, path, None), Options::LONG, futures::future::ok).await
     }
 
-    /// Posts a request whose response is streamed for as long as the work takes.
-    ///
-    /// # Errors
-    /// As [`Remote::send`].
-    pub async fn post_streaming(&self, path: &str, body: &Value) -> Result<Response, RemoteError> {
-        self.send_within(Options::LONG, Method::POST, path, Some(body)).await
-    }
-
     /// What to say of a server that does not answer.
     #[must_use]
     pub fn silent(&self) -> RemoteError {
@@ -358,16 +349,6 @@ impl Remote {
     /// What went wrong while an answer arrived.
     pub fn broken(&self, source: reqwest::Error) -> RemoteError {
         RemoteError::Http { server: self.server.clone(), source: source.into() }
-    }
-
-    async fn send_within(
-        &self,
-        options: Options<'_>,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<Response, RemoteError> {
-        Ok(self.execute(Request::new(method, path, body), options, futures::future::ok).await?)
     }
 
     async fn read_json(&self, request: Request, options: Options<'_>) -> Result<Value, CallError> {
@@ -455,28 +436,6 @@ impl Remote {
         match answer.bytes().await {
             Ok(bytes) => Attempt::Answered(code, serde_json::from_slice(&bytes).unwrap_or_default()),
             Err(_) => Attempt::Unanswered,
-        }
-    }
-
-    /// Posts under an `Idempotency-Key`, and returns the status code and body. A lost
-    /// response or an unavailable master is retried on the other masters.
-    ///
-    /// # Errors
-    /// When no master was reached, so that nothing was sent.
-    pub async fn post_idempotent(&self, path: &str, body: &Value, key: &str) -> Result<Attempt, RemoteError> {
-        let read = |response: Response| {
-            let code = response.status().as_u16();
-            response
-                .bytes()
-                .map_ok(move |bytes| Attempt::Answered(code, serde_json::from_slice(&bytes).unwrap_or_default()))
-        };
-        let request = Request { is_declared: true, ..Request::new(Method::POST, path, Some(body)) };
-        match self.execute(request, Options::DEFAULT.with_key(key), read).await {
-            Err(error) if error.is_outcome_unknown() => Ok(Attempt::Unanswered),
-            Err(CallError::Refused { code, status, .. } | CallError::TooOld { code, status, .. }) => {
-                Ok(Attempt::Answered(code, status))
-            }
-            other => Ok(other?),
         }
     }
 

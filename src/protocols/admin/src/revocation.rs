@@ -4,8 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// `GET` returns [`Revocations`]; `POST` takes [`Revoke`].
 pub const PATH: &str = "/barque/v1/revocations";
-/// `POST` takes [`Readmit`].
-pub const READMIT_PATH: &str = "/barque/v1/revocations/readmit";
 
 /// What to revoke.
 #[derive(Debug, Serialize, Deserialize)]

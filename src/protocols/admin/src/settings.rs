@@ -2,10 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Reads and changes the cluster's settings.
-pub const PATH: &str = "/barque/v1/cluster/config";
-/// Takes a [`Confirmation`].
-pub const CONFIRM_PATH: &str = "/barque/v1/cluster/config/confirm";
 /// An unconfirmed change is undone this long after the masters have applied it.
 pub const CONFIRM_SECONDS: u64 = 20;
 

@@ -4,7 +4,6 @@
 //! is most of what an idle master does.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -13,16 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::election::timer::QuorumCheck;
 use crate::store::timer::HeartbeatTimer;
-use crate::store::{Core, RaftStore, witness};
-
-impl RaftStore {
-    /// A time at most `period` from now. Periodic tasks that sleep until then share one wake-up.
-    /// It may be very near, so it does not suit a task that needs a minimum pause.
-    #[must_use]
-    pub fn next_tick(&self, period: Duration) -> Instant {
-        self.core.schedule.next_multiple(period)
-    }
-}
+use crate::store::{Core, witness};
 
 /// Runs until Raft has stopped.
 pub(crate) async fn run(core: Arc<Core>) {

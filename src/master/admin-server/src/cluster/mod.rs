@@ -30,7 +30,7 @@ mod survive_images;
 mod survive_resources;
 mod token;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use barque_admin::messages::{ChangedMember, FORCIBLE_CAUSE, Leader, NewMember};
@@ -38,11 +38,12 @@ use barque_admin::routes::{AddMember, GetCa, PromoteMember, RemoveMember, Transf
 use barque_api::previous_release::FORCE_HINT;
 use barque_api::world::World;
 use barque_api::{Reason, StatusError};
-use barque_apiserver::{OwnAnswer, Router};
+use barque_apiserver::{Api, OwnAnswer, Router};
 use barque_cluster_backups::Backups;
 use barque_config::{ConfigError, ServerConfig};
 use barque_master_core::nodes::NodeStreams;
 use barque_master_core::restart_lock::{self, Blocked, REMOVAL};
+use barque_monitor::QuorumWatch;
 use barque_pipeline::auth::User;
 use barque_pipeline::pipeline::Pipeline;
 use barque_pki::certificates::Certificates;
@@ -93,12 +94,12 @@ pub struct ClusterPaths {
     restart: CancellationToken,
     settings: Arc<Active>,
     operations: Operations,
-    /// Set by [`ClusterPaths::register_monitored`].
-    watch: Option<Arc<barque_monitor::QuorumWatch>>,
+    watch: Arc<QuorumWatch>,
 }
 
 impl ClusterPaths {
-    /// Over this master's replica, which has just been opened.
+    /// Over this master's replica, which has just been opened. `api` is set once the API server is built,
+    /// which is after its routes.
     ///
     /// # Errors
     /// When the scheduler's configuration or the file of keys cannot be read.
@@ -114,6 +115,8 @@ impl ClusterPaths {
         restart: CancellationToken,
         settings: Arc<Active>,
         operations: Operations,
+        watch: Arc<QuorumWatch>,
+        api: Arc<OnceLock<Weak<Api>>>,
     ) -> Result<Self, ConfigError> {
         let enforces = config.failover.enforces_read_write_once();
         let scheduling = barque_scheduler::config_file::options(config.scheduler.config_file.as_deref())?;
@@ -129,24 +132,19 @@ impl ClusterPaths {
             certificates,
             agents,
             nodes,
-            reporting: findings::Reporting::default(),
+            reporting: findings::Reporting::new(api),
             profiles,
             keys,
             restart,
             settings,
             operations,
-            watch: None,
+            watch,
         })
     }
 
     /// The authority's certificates as they are trusted now, PEM.
     fn authority(&self) -> String {
         self.certificates.current().authority.clone()
-    }
-
-    /// Adds the routes. Returns the metric of the cluster's findings.
-    pub fn register(self, router: &mut Router) -> FindingsMetric {
-        Self::add_routes(&Arc::new(self), router)
     }
 
     fn add_routes(paths: &Arc<Self>, router: &mut Router) -> FindingsMetric {

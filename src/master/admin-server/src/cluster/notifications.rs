@@ -10,7 +10,7 @@ use barque_api::{Reason, StatusError};
 use barque_apiserver::Router;
 use barque_master_core::records;
 use barque_model::member::MemberRole;
-use barque_monitor::{Checks, QuorumWatch};
+use barque_monitor::Checks;
 use barque_pipeline::auth::User;
 use barque_raft_model::options::Member;
 use barque_runtime::Duty;
@@ -23,15 +23,15 @@ use super::{ClusterPaths, FindingsMetric, store_error};
 
 struct NotificationPaths {
     cluster: Arc<ClusterPaths>,
-    watch: Arc<QuorumWatch>,
 }
 
 impl ClusterPaths {
-    /// As [`ClusterPaths::register`], with notifications. Also returns the leader's monitor.
-    pub fn register_monitored(self, router: &mut Router, watch: Arc<QuorumWatch>) -> (FindingsMetric, Arc<dyn Duty>) {
-        let cluster = Arc::new(Self { watch: Some(Arc::clone(&watch)), ..self });
+    /// Adds the routes. Returns the metric of the cluster's findings, and the leader's monitor.
+    pub fn register(self, router: &mut Router) -> (FindingsMetric, Arc<dyn Duty>) {
+        let watch = Arc::clone(&self.watch);
+        let cluster = Arc::new(self);
         let metric = Self::add_routes(&cluster, router);
-        let paths = Arc::new(NotificationPaths { cluster, watch: Arc::clone(&watch) });
+        let paths = Arc::new(NotificationPaths { cluster });
         router.route(&paths, NotificationPaths::own_gaps);
         router.route(&paths, NotificationPaths::test);
         router.route(&paths, NotificationPaths::own_test);
@@ -58,7 +58,7 @@ impl Checks for NotificationPaths {
 
 impl NotificationPaths {
     async fn own_gaps(&self, _: &User, _: ListOwnGaps) -> Result<Vec<Gap>, StatusError> {
-        Ok(self.watch.gaps())
+        Ok(self.cluster.watch.gaps())
     }
 
     /// Any master may have to send, and each has its own way out.
@@ -71,7 +71,7 @@ impl NotificationPaths {
         }
         let mut result = Deliveries::default();
         result.deliveries = join_all(tests).await.concat();
-        for ending in self.watch.sender().end_test(start, self.cluster.world.now()).await {
+        for ending in self.cluster.watch.sender().end_test(start, self.cluster.world.now()).await {
             let succeeded = Delivery::new(&ending.master, &ending.receiver, None);
             if let Some(delivery) = result.deliveries.iter_mut().find(|it| **it == succeeded) {
                 *delivery = ending;
@@ -82,7 +82,7 @@ impl NotificationPaths {
 
     async fn test_from(&self, master: &Member) -> Vec<Delivery> {
         if master.id == self.cluster.store.id() {
-            return self.watch.sender().begin_test(self.cluster.world.now()).await;
+            return self.cluster.watch.sender().begin_test(self.cluster.world.now()).await;
         }
         let sent = self.cluster.order(master, TestOwnNotifications {}).await;
         sent.unwrap_or_else(|error| vec![Delivery::new(&master.name, "", Some(error.message))])
@@ -90,11 +90,11 @@ impl NotificationPaths {
 
     async fn own_test(&self, _: &User, _: TestOwnNotifications) -> Result<Vec<Delivery>, StatusError> {
         self.require_receivers()?;
-        Ok(self.watch.sender().begin_test(self.cluster.world.now()).await)
+        Ok(self.cluster.watch.sender().begin_test(self.cluster.world.now()).await)
     }
 
     fn require_receivers(&self) -> Result<(), StatusError> {
-        let receivers = self.watch.sender().receivers();
+        let receivers = self.cluster.watch.sender().receivers();
         if receivers.all().is_empty() && !receivers.has_heartbeat() {
             let remedy = "run `barque cluster config set notifications.receiversFile=FILE`";
             return Err(refused(format!("there is no receiver: {remedy}; see docs/operate/notifications.md")));

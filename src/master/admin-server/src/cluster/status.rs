@@ -127,7 +127,7 @@ impl ClusterPaths {
         let mut status = self.describe(request.full.then_some(Depth { reads_bucket: request.bucket })).await?;
         if let Some(health) = &mut status.health {
             // Without a quorum, no leader has stored when the masters' problems began.
-            let lost = self.watch.as_ref().and_then(|watch| watch.lost_since());
+            let lost = self.watch.lost_since();
             barque_monitor::add_start_times(health, &self.store.view().snapshot(), lost, self.world.now());
         }
         Ok(status)

@@ -77,7 +77,7 @@ impl Duty for TimelineService {
     }
 
     async fn run(&self, context: DutyContext) {
-        let election = leadership::election(&self.store, Some(&*self.readiness), context.token.term());
+        let election = leadership::election(&self.store, &self.readiness, context.token.term());
         drive(Recorder::new(election.map(|note| note.message)), &context).await;
     }
 }

@@ -44,6 +44,12 @@ pub(in crate::cluster) struct Reporting {
     api: Arc<OnceLock<Weak<Api>>>,
 }
 
+impl Reporting {
+    pub fn new(api: Arc<OnceLock<Weak<Api>>>) -> Self {
+        Self { api, ..Self::default() }
+    }
+}
+
 fn not_checked(area: Area, severity: Severity, what: &str, master: &str, why: &str) -> Finding {
     Finding::new(area, format!("the {what} of {master} were not checked: {why}"), "wait until it serves")
         .coded(Finding::NOT_CHECKED, severity)
@@ -71,12 +77,6 @@ fn merge(seen: Vec<(&str, Finding)>) -> Vec<Finding> {
 }
 
 impl ClusterPaths {
-    /// Reports the users at the limits of this API server, which is built after its routes.
-    pub fn with_api(mut self, api: Arc<OnceLock<Weak<Api>>>) -> Self {
-        self.reporting.api = api;
-        self
-    }
-
     pub(super) async fn add_masters_findings(&self, health: &mut Health, status: &ClusterStatus, depth: Depth) {
         let mut masters = self.store.members();
         masters.retain(|it| {

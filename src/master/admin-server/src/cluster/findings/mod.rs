@@ -119,10 +119,8 @@ impl ClusterPaths {
             let finding = Finding::new(Area::Operations, it.to_string(), it.remedy());
             finding.coded("OperationUnfinished", Info).about(format!("{} {}", it.kind, it.subject).trim_end())
         }));
-        if let Some(watch) = &self.watch {
-            let is_off = barque_config::switched_off(&self.config.duties).is_ok_and(|off| off.contains("monitor"));
-            barque_monitor::add_notifications(health, &snapshot, watch.sender().receivers(), is_off, self.world.now());
-        }
+        let is_off = barque_config::switched_off(&self.config.duties).is_ok_and(|off| off.contains("monitor"));
+        barque_monitor::add_notifications(health, &snapshot, self.watch.sender().receivers(), is_off, self.world.now());
         all
     }
 
