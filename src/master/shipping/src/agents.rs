@@ -35,7 +35,6 @@ pub struct NodeError {
 
 impl NodeError {
     pub fn new(node: &str, code: Code, message: &str) -> Self {
-        let message = if code == Code::Unimplemented { "its agent is too old; upgrade it" } else { message };
         Self { node: node.to_owned(), code, message: printable(message) }
     }
 }
@@ -79,9 +78,7 @@ pub struct Agent {
 }
 
 fn position(name: &Name, at: &Position) -> ShippedPosition {
-    let mut position = ShippedPosition::default();
-    (position.image, position.file, position.offset) = (name.to_string(), at.file.to_string(), at.offset);
-    position
+    ShippedPosition { image: name.to_string(), file: at.file.to_string(), offset: at.offset }
 }
 
 impl Agent {
@@ -124,30 +121,25 @@ impl Agent {
 
     /// What the node lacks. It can ask for no file of another image.
     pub async fn prepare(&self, contents: &Contents) -> Result<Vec<Position>, NodeError> {
-        let mut request = ShippedContents::default();
-        request.json = serde_json::json!(contents).to_string();
+        let request = ShippedContents { json: serde_json::json!(contents).to_string() };
         let missing = self.within(CALL_TIMEOUT, self.client().prepare(request)).await?.into_inner().files;
         let offset = |file: &Digest| missing.iter().find(|it| it.file == file.as_str()).map(|it| it.offset);
-        Ok(contents.files().into_keys().filter_map(|file| Some(Position::new(file.clone(), offset(file)?))).collect())
+        Ok(contents
+            .files()
+            .into_keys()
+            .filter_map(|file| Some(Position { file: file.clone(), offset: offset(file)? }))
+            .collect())
     }
 
     /// How much of the file the node has afterwards.
     pub async fn write(&self, name: &Name, at: &Position, data: Bytes, is_gzip: bool) -> Result<u64, NodeError> {
-        let mut chunk = ShippedChunk::default();
-        (chunk.position, chunk.data, chunk.is_gzip) = (Some(position(name, at)), data, is_gzip);
+        let chunk = ShippedChunk { position: Some(position(name, at)), data, is_gzip };
         Ok(self.within(CHUNK_TIMEOUT, self.client().write(chunk)).await?.into_inner().offset)
     }
 
     pub async fn commit(&self, name: &Name, load: bool) -> Result<(), NodeError> {
-        let mut request = ShippedCommit::default();
-        (request.image, request.load) = (name.to_string(), load);
-        self.within(COMMIT_TIMEOUT, self.client().commit(request)).await.map(drop).map_err(|mut error| {
-            // Another node has accepted what is copied, but agents of 0.4.0 refuse compressed layers.
-            if !load && error.code == Code::InvalidArgument {
-                error.message.push_str("; upgrade its agent if it runs 0.4.0");
-            }
-            error
-        })
+        let request = ShippedCommit { image: name.to_string(), load };
+        self.within(COMMIT_TIMEOUT, self.client().commit(request)).await.map(drop)
     }
 
     pub async fn read(&self, name: &Name, from: &Position) -> Result<Streaming<ImageBytes>, NodeError> {
@@ -159,8 +151,7 @@ impl Agent {
     }
 
     pub async fn remove(&self, name: &Name) -> Result<(), NodeError> {
-        let mut request = ShippedName::default();
-        request.image = name.to_string();
+        let request = ShippedName { image: name.to_string() };
         self.within(CALL_TIMEOUT, self.client().remove(request)).await.map(drop)
     }
 }

@@ -82,19 +82,18 @@ pub struct SavedPin {
 impl Shipping {
     /// Whether the settings ask for images in the bucket.
     pub(crate) fn backs_up(&self) -> bool {
-        self.settings.get().is_some_and(|it| it.images.backs_up() && it.backs_up_volumes && it.s3.is_some())
+        self.config.backs_up() && self.backs_up_volumes && self.s3.is_some()
     }
 
     /// Whether the leader uploads them. That needs a key, and a copy of a cluster leaves its original's bucket alone.
     pub(crate) fn uploads(&self, snapshot: &Snapshot) -> Result<bool, DecodeError> {
-        let s3 = self.settings.get().and_then(|it| it.s3.as_ref());
-        let Some(s3) = s3.filter(|_| self.backs_up()) else { return Ok(false) };
+        let Some(s3) = self.s3.as_ref().filter(|_| self.backs_up()) else { return Ok(false) };
         Ok(stored_keys::current(snapshot)?.is_some() && History::of(snapshot)?.may_write_to(s3))
     }
 
     /// `None` without a bucket. It reads the credentials each time, so that new ones need no restart.
     pub(crate) async fn open_bucket(&self) -> Result<Option<Access>, BucketError> {
-        let Some(s3) = self.settings.get().and_then(|it| it.s3.clone()) else { return Ok(None) };
+        let Some(s3) = self.s3.clone() else { return Ok(None) };
         let bucket = spawn_blocking(move || Bucket::open(&s3)).await??;
         let (snapshot, epoch) = (self.store.view().snapshot(), self.store.epoch().0);
         let mut epochs = vec![epoch];
@@ -110,7 +109,7 @@ impl Shipping {
         target: &Agent,
         progress: &AtomicU64,
     ) -> Result<bool, BucketError> {
-        if !(image.is_uploaded && (image.is_saved || self.config().backs_up())) {
+        if !(image.is_uploaded && (image.is_saved || self.config.backs_up())) {
             return Ok(false);
         }
         let Some(Access { store, epochs, .. }) = self.open_bucket().await? else { return Ok(false) };
@@ -124,7 +123,7 @@ impl Shipping {
     }
 
     pub(crate) async fn saved_pin(&self, image: &Reference) -> Result<Option<SavedPin>, BucketError> {
-        let Some(name) = pin_name(image).filter(|_| self.config().backs_up()) else { return Ok(None) };
+        let Some(name) = pin_name(image).filter(|_| self.config.backs_up()) else { return Ok(None) };
         let Some(Access { store, epochs, .. }) = self.open_bucket().await? else { return Ok(None) };
         let Some(stream) = store.find(&epochs, &name).await? else { return Ok(None) };
         let note = store.note(&stream).await?;
@@ -142,7 +141,7 @@ async fn send(
     progress: &AtomicU64,
 ) -> Result<(), BucketError> {
     let size = image.contents().files()[&missing.file];
-    let (mut reached, mut at) = (missing.offset, Position::new(missing.file, 0));
+    let (mut reached, mut at) = (missing.offset, Position { file: missing.file, offset: 0 });
     for number in 0..stream.parts().unwrap_or(0) {
         for data in chunks(store.part(stream, number).await?) {
             let length = data.len() as u64;

@@ -77,9 +77,7 @@ impl Jobs {
 }
 
 fn unfinished(progress: String) -> Replication {
-    let mut replication = Replication::default();
-    replication.progress = progress;
-    replication
+    Replication { progress, ..Replication::default() }
 }
 
 impl Shipping {
@@ -188,13 +186,13 @@ impl Shipping {
             }
         }
         *progress.target.lock() = None;
-        let mut done = Replication::default();
-        (done.is_done, done.nodes) = (true, holders.iter().map(|node| node.name.clone()).collect());
+        let names = holders.iter().map(|node| node.name.clone()).collect();
+        let mut done = Replication { is_done: true, nodes: names, ..Replication::default() };
         if nodes.values().any(|node| node.is_real() && nodes::improves(&holders, node)) {
             let place = if holders.len() < 2 { format!("on node {node}") } else { "in one zone".to_owned() };
             let what = format!("the image {} is only {place} until a copy can be made", image.name().repository());
             done.warnings.push(if failures.is_empty() {
-                format!("{what}: the other nodes or zones are not ready, or their agents are too old")
+                format!("{what}: the other nodes or zones are not ready")
             } else {
                 all_failed(&what, &failures).message
             });

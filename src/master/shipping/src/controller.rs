@@ -234,7 +234,7 @@ impl Controller<'_> {
         let pressed = durations(&mut self.memory.pressed, full);
         let spare = images.iter().map(Image::name).filter(|name| !needs.contains_key(*name)).cloned();
         let unneeded = durations(&mut self.memory.unneeded, spare);
-        let (now, spares) = (pass.context.world.now(), Spares::of(&images, self.master.collects_garbage()));
+        let (now, spares) = (pass.context.world.now(), Spares::of(&images, self.master.config.collects_garbage()));
         (images, Facts { snapshot, now, nodes, needs, spares, listings, unready, pressed, unneeded })
     }
 

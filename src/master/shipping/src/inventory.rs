@@ -165,7 +165,7 @@ impl Inventory {
                     prospect.restrict(nodes, why);
                 }
                 Source::OnlyFor(nodes) => {
-                    prospect.restrict(nodes, format!("its image {image} needs an upgraded node of its platform"));
+                    prospect.restrict(nodes, format!("its image {image} needs a node of its platform"));
                 }
             }
         }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     /// The Pod's node `a` is lost. Each of `a`, `b` and `c` has a local copy, a registry's, none, or is silent.
-    /// `o` is an old agent whose Pod has a repository digest, and `x` has no copy and another platform.
+    /// `o` is silent, but its Pod has a repository digest, and `x` has no copy and another platform.
     #[test]
     fn an_image_survives_only_where_a_node_or_a_registry_is_known_to_have_it() {
         use PullPolicy::{Always, IfNotPresent, Never};
@@ -269,7 +269,7 @@ mod tests {
             ("web", IfNotPresent, false, "rrr", Source::Cluster),
             ("web", IfNotPresent, false, "ooo", Source::Registry),
             ("web", IfNotPresent, true, "llx", Source::OnlyFor(set("b"))),
-            (shipped.as_str(), Always, false, "llo", Source::OnlyFor(set("b"))),
+            (shipped.as_str(), Always, false, "llx", Source::OnlyFor(set("b"))),
             ("web", Never, true, "rr-", Source::OnlyOn(set("b"))),
             ("web", Always, true, "rrr", Source::Registry),
             (shipped.as_str(), Always, false, "ll?", Source::Cluster),
@@ -280,9 +280,9 @@ mod tests {
             let holders = BTreeMap::from([(shipped.clone(), set("ab"))]);
             let mut inventory = Inventory { copies_images, holders, ..Inventory::default() };
             for (name, said) in set("abc").into_iter().zip(said.chars()) {
-                let runtime = if said == 'o' { Runtime::TooOld } else { Runtime::Docker };
                 let platform = if said == 'x' { "linux/arm64" } else { "linux/amd64" }.to_owned();
-                let node = Node { name: name.clone(), platform, runtime, is_ready: true, ..Node::default() };
+                let node =
+                    Node { name: name.clone(), platform, runtime: Runtime::Docker, is_ready: true, ..Node::default() };
                 inventory.nodes.insert(name.clone(), node);
                 let mut copy = json!(Cached::default());
                 copy["is_local"] = json!(said == 'l');

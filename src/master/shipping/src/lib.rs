@@ -30,11 +30,11 @@ mod spare;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use barque_api::{Reason, StatusError};
 use barque_apiserver::Router;
-use barque_config::{ImagesConfig, MasterConfig};
+use barque_config::{ImagesConfig, ServerConfig};
 use barque_images::shipped::Name;
 use barque_master_core::connections::Pool;
 use barque_master_core::nodes::NodeStreams;
@@ -67,11 +67,7 @@ pub struct Shipping {
     jobs: commits::Jobs,
     /// Deliveries of one image to many nodes would otherwise conflict with each other.
     updating: tokio::sync::Mutex<()>,
-    settings: OnceLock<Settings>,
-}
-
-struct Settings {
-    images: ImagesConfig,
+    config: ImagesConfig,
     s3: Option<S3Config>,
     backs_up_volumes: bool,
     /// `ports.allAddresses`, which commands learn together with the defaults for images.
@@ -79,21 +75,29 @@ struct Settings {
 }
 
 impl Shipping {
-    /// Reaches agents through `streams`.
-    pub fn new(store: RaftStore, pipeline: Arc<Pipeline>, streams: Arc<NodeStreams>) -> Arc<Self> {
-        let (pool, slots, jobs, updating, settings) = Default::default();
-        Arc::new_cyclic(|this| {
-            let this = Weak::clone(this);
-            Self { this, store, pipeline, streams, pool, slots, jobs, updating, settings }
-        })
-    }
-
-    /// Takes the bucket and the section `images` from a master's settings. Only the first call counts.
-    pub fn configure(&self, config: &MasterConfig) {
+    /// Takes the bucket and the section `images` from `config`, and reaches agents through `streams`.
+    pub fn new(
+        config: &ServerConfig,
+        store: RaftStore,
+        pipeline: Arc<Pipeline>,
+        streams: Arc<NodeStreams>,
+    ) -> Arc<Self> {
+        let (pool, slots, jobs, updating) = Default::default();
         let backups = config.backups();
-        let (s3, backs_up_volumes) = (backups.s3.clone(), backups.volumes.enabled);
-        let all_addresses = config.ports.serves_all_addresses();
-        self.settings.get_or_init(|| Settings { images: config.images, s3, backs_up_volumes, all_addresses });
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            store,
+            pipeline,
+            streams,
+            pool,
+            slots,
+            jobs,
+            updating,
+            config: config.images,
+            s3: backups.s3.clone(),
+            backs_up_volumes: backups.volumes.enabled,
+            all_addresses: config.ports.serves_all_addresses(),
+        })
     }
 
     /// The leader's controller.
@@ -108,15 +112,6 @@ impl Shipping {
         router.route(self, Self::write_image);
         router.route(self, Self::commit_image);
         router.route(self, Self::delete_image);
-    }
-
-    fn config(&self) -> ImagesConfig {
-        self.settings.get().map(|settings| settings.images).unwrap_or_default()
-    }
-
-    /// Whether `images.collectGarbage` is on.
-    pub(crate) fn collects_garbage(&self) -> bool {
-        self.config().collects_garbage()
     }
 
     fn shared(&self) -> Arc<Self> {

@@ -6,10 +6,6 @@ use barque_api::k8s_openapi::api::core::v1;
 use barque_store::{Record, Snapshot};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
-/// The first major and minor version whose agents serve images.
-const FIRST_VERSION: (u64, u64) = (0, 4);
-/// The first whose agents accept compressed layers.
-const FIRST_COMPRESSED_VERSION: (u64, u64) = (0, 5);
 
 /// By name.
 pub type Nodes = BTreeMap<String, Node>;
@@ -17,10 +13,8 @@ pub type Nodes = BTreeMap<String, Node>;
 /// What runs a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Runtime {
-    /// An agent on Docker that serves images.
+    /// An agent on Docker, which serves images.
     Docker,
-    /// An agent on Docker that must be upgraded first.
-    TooOld,
     Simulated,
     /// No agent of Barque, or its Node does not say.
     #[default]
@@ -35,8 +29,6 @@ pub struct Node {
     /// Such as `linux/amd64`.
     pub platform: String,
     pub runtime: Runtime,
-    /// Its agent serves images, but refuses compressed layers.
-    pub needs_plain_layers: bool,
     pub is_ready: bool,
     pub is_schedulable: bool,
     /// Whether a taint keeps new Pods away.
@@ -61,7 +53,6 @@ impl Node {
             zone: node.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default(),
             platform: info.map(|it| format!("{}/{}", it.operating_system, it.architecture)).unwrap_or_default(),
             runtime,
-            needs_plain_layers: runtime == Runtime::Docker && version(kubelet) < Some(FIRST_COMPRESSED_VERSION),
             is_ready: has("Ready"),
             is_schedulable: node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true),
             is_tainted: taints.iter().any(|taint| taint.effect != "PreferNoSchedule"),
@@ -69,14 +60,14 @@ impl Node {
         }
     }
 
-    /// Whether it has an agent on Docker, of any version.
+    /// Whether it has an agent on Docker.
     pub fn is_real(&self) -> bool {
-        matches!(self.runtime, Runtime::Docker | Runtime::TooOld)
+        self.runtime == Runtime::Docker
     }
 
     /// Whether it can be asked for images now.
     pub fn is_usable(&self) -> bool {
-        self.is_ready && self.runtime == Runtime::Docker
+        self.is_ready && self.is_real()
     }
 
     /// Whether the leader may put a copy there, and count on it.
@@ -89,17 +80,7 @@ fn runtime(engine: &str, kubelet: &str) -> Runtime {
     if engine.starts_with("simulated://") {
         return Runtime::Simulated;
     }
-    if !engine.starts_with("docker://") || !kubelet.contains("barque") {
-        return Runtime::Unknown;
-    }
-    if version(kubelet) >= Some(FIRST_VERSION) { Runtime::Docker } else { Runtime::TooOld }
-}
-
-/// The major and minor version of an agent.
-fn version(kubelet: &str) -> Option<(u64, u64)> {
-    let (_, version) = kubelet.split_once("barque")?;
-    let mut numbers = version.split('.').skip(1).map_while(|number| number.parse::<u64>().ok());
-    numbers.next().zip(numbers.next())
+    if engine.starts_with("docker://") && kubelet.contains("barque") { Runtime::Docker } else { Runtime::Unknown }
 }
 
 pub fn all(snapshot: &Snapshot) -> Nodes {
@@ -129,34 +110,16 @@ pub fn adds_zone(holders: &[&Node], node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use barque_api::Object;
-    use barque_store::{Draft, Key, Op};
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn only_new_agents_on_docker_serve_images() {
+    fn only_agents_on_docker_serve_images() {
         for (engine, kubelet, expected) in [
             ("docker://28", concat!("v1.36.0-barque.", env!("CARGO_PKG_VERSION")), Runtime::Docker),
-            ("docker://28", "v1.36.0-barque.0.10.0", Runtime::Docker),
-            ("docker://28", "v1.36.0-barque.0.3.0", Runtime::TooOld),
             ("docker://28", "v1.36.0", Runtime::Unknown),
             ("simulated://0.4.0", "v1.36.0-barque.0.4.0", Runtime::Simulated),
         ] {
             assert_eq!(runtime(engine, kubelet), expected, "{engine} {kubelet}");
-        }
-    }
-
-    #[test]
-    fn only_agents_of_the_first_version_need_plain_layers() {
-        for (version, expected) in [("0.3.0", false), ("0.4.0", true), (env!("CARGO_PKG_VERSION"), false)] {
-            let kubelet = format!("v1.36.0-barque.{version}");
-            let info = json!({"containerRuntimeVersion": "docker://28", "kubeletVersion": kubelet});
-            let node = Object::from_value(json!({"metadata": {"name": "n"}, "status": {"nodeInfo": info}})).unwrap();
-            let mut snapshot = Snapshot::default();
-            snapshot.stage(&Op::Put(Key::new("nodes", "", "n"), Draft::encode(&node)));
-            assert_eq!(all(&snapshot)["n"].needs_plain_layers, expected, "{version}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use barque_api::{Reason, StatusError};
 use barque_images::shipped::{Contents, Digest};
 
-use crate::nodes::{self, Node, Nodes, Runtime};
+use crate::nodes::{self, Node, Nodes};
 use crate::records::Image;
 
 const MAX_NAMES: usize = 5;
@@ -19,8 +19,8 @@ pub fn few<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     if names.len() > MAX_NAMES { format!("{shown} and {} more", names.len() - MAX_NAMES) } else { shown }
 }
 
-/// Refuses an image that no node could run, ready or not. Returns warnings if only some could.
-pub fn check_platform(nodes: &Nodes, contents: &Contents) -> Result<Vec<String>, StatusError> {
+/// Refuses an image that no node could run, ready or not. Returns a warning if only some could.
+pub fn check_platform(nodes: &Nodes, contents: &Contents) -> Result<Option<String>, StatusError> {
     let (image, platform) = (contents.name.repository(), &contents.platform);
     let (matching, others): (Vec<&Node>, Vec<&Node>) =
         nodes.values().filter(|node| node.is_real()).partition(|node| node.platform == *platform);
@@ -35,23 +35,11 @@ pub fn check_platform(nodes: &Nodes, contents: &Contents) -> Result<Vec<String>,
         );
         return Err(StatusError::new(Reason::Invalid, why));
     }
-    let mut warnings = Vec::new();
-    let old: Vec<&str> = matching.iter().filter(|it| it.runtime == Runtime::TooOld).map(|it| &*it.name).collect();
-    if !old.is_empty() {
-        let names = few(old.iter().copied());
-        let text = format!("the agents of {names} are too old for shipped images; upgrade them, or use --registry");
-        if old.len() == matching.len() {
-            return Err(StatusError::new(Reason::Conflict, text));
-        }
-        warnings.push(text);
-    }
-    if !others.is_empty() {
+    // Commands of 0.6.0 recognize this warning by its end.
+    Ok((!others.is_empty()).then(|| {
         let names = few(others.iter().map(|node| node.name.as_str()));
-        warnings.push(format!(
-            "the image {image} is for {platform} and cannot run on {names}; select its nodes by kubernetes.io/arch"
-        ));
-    }
-    Ok(warnings)
+        format!("the image {image} is for {platform} and cannot run on {names}; select its nodes by kubernetes.io/arch")
+    }))
 }
 
 /// The usable nodes, the best for this image first. `images` are the records, at least those of its namespace.

@@ -249,7 +249,7 @@ impl Saver<'_> {
         let (memory, mut lacking) = (&self.memory, Vec::new());
         for (name, (namespace, image)) in &wanted.pins {
             // No node could get a pin back without copies.
-            if self.master.config().copies()
+            if self.master.config.copies()
                 && !memory.pulled.contains(name)
                 && !memory.own.contains(&ImageStore::id(name))
             {
@@ -313,7 +313,7 @@ impl Saver<'_> {
                 continue;
             }
             let mut writer = access.store.writer(access.epoch, &file_name(image.name(), &file));
-            let mut reading = source.read(image.name(), &Position::new(file.clone(), 0)).await?;
+            let mut reading = source.read(image.name(), &Position { file: file.clone(), offset: 0 }).await?;
             while let Some(data) = source.next_chunk(&mut reading).await? {
                 writer.write(&data).await?;
             }

@@ -37,8 +37,7 @@ impl Agent {
     }
 
     pub async fn find(&self, image: &Reference) -> Result<Option<Cached>, NodeError> {
-        let mut request = FindImageRequest::default();
-        request.image = image.to_string();
+        let request = FindImageRequest { image: image.to_string() };
         let json = self.within(FIND_TIMEOUT, self.cached_images().find(request)).await?.into_inner().json;
         let cached = (!json.is_empty()).then(|| serde_json::from_str::<Cached>(&json)).transpose();
         cached.map_err(|error| NodeError::new(&self.node, Code::Internal, &error.to_string()))
@@ -75,8 +74,7 @@ pub async fn save(
     copy: &Cached,
 ) -> Result<(Agent, Streaming<ImageBytes>, Bytes), NodeError> {
     let source = Agent::connect(&master.streams, node).await?;
-    let mut request = SaveImageRequest::default();
-    request.id.clone_from(&copy.id);
+    let request = SaveImageRequest { id: copy.id.clone() };
     let mut archive = source.within(FIND_TIMEOUT, source.cached_images().save(request)).await?.into_inner();
     let first = source.next_chunk(&mut archive).await?;
     Ok((source, archive, first.ok_or_else(|| NodeError::new(node, Code::DataLoss, "its archive is empty"))?))

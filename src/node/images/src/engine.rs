@@ -69,6 +69,23 @@ pub enum Error {
     /// The image was gone right after it arrived.
     #[error("the engine reported success, but does not have the image")]
     Vanished,
+    /// The depot lacks files of a shipped image.
+    #[error("the image's files on this node are incomplete")]
+    Incomplete,
+    /// The copy that this node offers is not the image that was asked for.
+    #[error("the image on node {0} has another digest")]
+    Digest(String),
+    /// The Pod's credentials give no access to this node's copy.
+    #[error("this Pod may not use the image on node {0}")]
+    Denied(String),
+    /// A copy cannot run here.
+    #[error("the image is for {image}, and this node is {node}")]
+    Platform {
+        /// The copy's platform.
+        image: String,
+        /// The engine's.
+        node: String,
+    },
     /// The pull records cannot be read or written.
     #[error("cannot use the image pull records: {0}")]
     Records(String),

@@ -86,10 +86,10 @@ pub struct Manager {
 
 impl Manager {
     /// A manager, which needs [`Self::run`] beside it.
-    pub fn new(engine: Arc<dyn Engine>, data_dir: &Path, options: &ImageOptions) -> Self {
+    pub fn new(engine: Arc<dyn Engine>, cluster: Arc<dyn Cluster>, data_dir: &Path, options: &ImageOptions) -> Self {
         let store = Store::new(options.records_dir.as_deref().unwrap_or(data_dir));
         Self {
-            puller: Arc::new(Puller::new(Arc::clone(&engine), store.clone(), data_dir, options)),
+            puller: Arc::new(Puller::new(Arc::clone(&engine), cluster, store.clone(), data_dir, options)),
             engine,
             data_dir: data_dir.to_owned(),
             verification: options.credentials_verification,
@@ -99,11 +99,6 @@ impl Manager {
             missed: Notify::new(),
             leases: Mutex::default(),
         }
-    }
-
-    /// Enables shipped images and copies. Only the first call counts.
-    pub fn connect(&self, cluster: Arc<dyn Cluster>) {
-        let _ = self.puller.cluster.set(cluster);
     }
 
     /// The node's files of shipped images.

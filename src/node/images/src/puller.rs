@@ -5,7 +5,7 @@ mod supply;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -41,7 +41,7 @@ pub struct Pulled {
 /// See the module.
 pub struct Puller {
     engine: Arc<dyn Engine>,
-    pub cluster: OnceLock<Arc<dyn Cluster>>,
+    pub cluster: Arc<dyn Cluster>,
     pub depot: Arc<Depot>,
     store: Store,
     verification: Verification,
@@ -71,11 +71,17 @@ enum State {
 }
 
 impl Puller {
-    pub fn new(engine: Arc<dyn Engine>, store: Store, data_dir: &Path, options: &ImageOptions) -> Self {
+    pub fn new(
+        engine: Arc<dyn Engine>,
+        cluster: Arc<dyn Cluster>,
+        store: Store,
+        data_dir: &Path,
+        options: &ImageOptions,
+    ) -> Self {
         let configured = options.docker_config.clone();
         Self {
             engine,
-            cluster: OnceLock::new(),
+            cluster,
             depot: Arc::new(Depot::new(data_dir)),
             store,
             verification: options.credentials_verification,
@@ -202,7 +208,7 @@ impl Puller {
 
     /// A name's digest in its registry.
     pub async fn resolve(&self, name: &Reference, secrets: &[PullSecret]) -> Result<String, Error> {
-        let cluster = self.cluster()?;
+        let cluster = &*self.cluster;
         let attempt = |login: Option<Credentials>| async move { cluster.resolve(name, login.as_ref()).await }.boxed();
         let resolved = timeout(RESOLVE_TIMEOUT, self.try_logins(name, secrets, &attempt)).await;
         resolved.map_err(|_| Error::Stalled(RESOLVE_TIMEOUT))?.map(|(_, digest)| digest)

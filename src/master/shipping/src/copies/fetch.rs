@@ -182,8 +182,8 @@ pub async fn relay_saved(
     sender: mpsc::Sender<SuppliedCopy>,
 ) -> Result<(), Status> {
     let _slot = master.slots.take(&wanted.namespace).await;
-    let mut message = SuppliedCopy::default();
-    (message.node_name, message.json) = ("bucket".to_owned(), serde_json::json!(saved.copy).to_string());
+    let json = serde_json::json!(saved.copy).to_string();
+    let mut message = SuppliedCopy { node_name: "bucket".to_owned(), json, ..SuppliedCopy::default() };
     for number in 0..saved.stream.parts().unwrap_or(0) {
         let part = saved.store.part(&saved.stream, number).await.map_err(|error| Status::unavailable(chain(&error)))?;
         for data in bucket::chunks(part) {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use barque_api::{Reason, StatusError};
 use barque_apiserver::Router;
-use barque_config::ImagesConfig;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -23,7 +22,6 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The gRPC service `ImageSupply`, and the routes for pins.
 pub struct Copies {
     master: Arc<Shipping>,
-    config: ImagesConfig,
     /// Two limits, so that no user's requests delay a failover.
     node_searches: Semaphore,
     user_searches: Semaphore,
@@ -31,10 +29,10 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// With the settings that this master runs with.
-    pub fn new(master: Arc<Shipping>, config: ImagesConfig) -> Arc<Self> {
+    /// With the settings of `master`.
+    pub fn new(master: Arc<Shipping>) -> Arc<Self> {
         let (node_searches, user_searches) = (Semaphore::new(MAX_SEARCHES), Semaphore::new(MAX_SEARCHES));
-        Arc::new(Self { master, config, node_searches, user_searches, recent: Recent::default() })
+        Arc::new(Self { master, node_searches, user_searches, recent: Recent::default() })
     }
 
     /// Adds the routes.

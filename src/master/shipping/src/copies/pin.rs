@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use barque_images::cached::Cached;
 
-use crate::nodes::{Nodes, Runtime};
+use crate::nodes::Nodes;
 use crate::pods::Started;
 
 /// The copies that the namespace may use.
@@ -87,12 +87,10 @@ impl Seen {
 /// Why not every node could get an image that no registry has.
 pub fn obstacle(nodes: &Nodes, copies: bool) -> Option<&'static str> {
     let platforms: BTreeSet<&str> = nodes.values().filter(|it| it.is_real()).map(|it| it.platform.as_str()).collect();
-    if !copies {
-        Some("images.copyBetweenNodes is off")
-    } else if nodes.values().any(|node| node.runtime == Runtime::TooOld) {
-        Some("some agents are too old to copy images")
-    } else {
+    if copies {
         (platforms.len() > 1).then_some("the nodes have different platforms")
+    } else {
+        Some("images.copyBetweenNodes is off")
     }
 }
 

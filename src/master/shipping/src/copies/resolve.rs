@@ -61,16 +61,16 @@ fn secret_names(snapshot: &Snapshot, namespace: &str, query: &TagQuery) -> Vec<S
 
 impl Copies {
     pub(super) async fn image_defaults(&self, _: &User, _: GetImageDefaults) -> Result<ImageDefaults, StatusError> {
-        let mut defaults = ImageDefaults::default();
-        defaults.pin_compose_projects = self.config.pins();
-        defaults.all_addresses = self.master.settings.get().is_some_and(|settings| settings.all_addresses);
         let snapshot = self.master.pipeline.snapshot(Consistency::Any).await?;
-        defaults.serves_middlewares = Addon::of(&snapshot).is_some_and(|addon| addon.serves_middlewares());
-        Ok(defaults)
+        Ok(ImageDefaults {
+            pin_compose_projects: self.master.config.pins(),
+            all_addresses: self.master.all_addresses,
+            serves_middlewares: Addon::of(&snapshot).is_some_and(|addon| addon.serves_middlewares()),
+        })
     }
 
     pub(super) async fn resolve_tag(&self, user: &User, request: ResolveTag) -> Result<Resolution, StatusError> {
-        let (ResolveTag { namespace, body: query, .. }, deadline) = (request, Instant::now() + REQUEST_TIMEOUT);
+        let (ResolveTag { namespace, body: query }, deadline) = (request, Instant::now() + REQUEST_TIMEOUT);
         if namespace.is_empty() {
             return Err(StatusError::bad_request("the namespace is missing"));
         }
@@ -105,7 +105,7 @@ impl Lookup<'_> {
         let (pinned, never_pulls) = (query.pinned.as_deref(), query.source == TagSource::Never);
         let seen = self.ask_nodes(pinned).await?;
         let silent = few(seen.silent.iter().map(String::as_str));
-        let obstacle = pin::obstacle(&self.nodes, self.copies.config.copies());
+        let obstacle = pin::obstacle(&self.nodes, self.copies.master.config.copies());
         let resolution = match seen.choose(pinned) {
             Choice::Pulled(digest) if !never_pulls => match self.ask_registry(&self.image, SHORT_TIMEOUT).await? {
                 found @ Resolution::Digest(_) => found,
@@ -215,14 +215,12 @@ impl Lookup<'_> {
     }
 
     async fn ask_through(&self, node: &str, image: &Reference) -> Result<String, NodeError> {
-        let mut request = ResolveImageRequest::default();
-        request.image = image.to_string();
-        for PullSecret { credentials, .. } in self.logins.clone() {
-            let mut login = RegistryLogin::default();
-            (login.username, login.password) = (credentials.username, credentials.password);
-            login.identity_token = credentials.identity_token;
-            request.logins.push(login);
-        }
+        let logins = self.logins.iter().map(|PullSecret { credentials, .. }| RegistryLogin {
+            username: credentials.username.clone(),
+            password: credentials.password.clone(),
+            identity_token: credentials.identity_token.clone(),
+        });
+        let request = ResolveImageRequest { image: image.to_string(), logins: logins.collect() };
         // A new connection shows sooner than a pooled one that the node has just died.
         let agent = Agent::connect(&self.copies.master.streams, node).await?;
         Ok(agent.within(RESOLVE_TIMEOUT, agent.cached_images().resolve(request)).await?.into_inner().digest)

@@ -114,7 +114,7 @@ impl ImageSupply for Supply {
 
     async fn fetch(&self, request: Request<SupplyRequest>) -> Result<Response<Self::FetchStream>, Status> {
         let (request, image) = self.admit(request)?;
-        if !self.copies.config.copies() {
+        if !self.copies.master.config.copies() {
             return Err(Status::unimplemented("images.copyBetweenNodes is off"));
         }
         if image.is_id() || Name::is_claimed_by(&image) {
@@ -172,8 +172,7 @@ async fn deliver(
         if let Ok(result) = timeout(PROGRESS_PERIOD, &mut delivery).await {
             return result.map_err(|error| status(explained(&master, &name, error)));
         }
-        let mut progress = SupplyProgress::default();
-        progress.bytes = bytes.load(Ordering::Relaxed);
+        let progress = SupplyProgress { bytes: bytes.load(Ordering::Relaxed) };
         // A node that has not read the last one needs no other.
         let _ = sender.try_send(progress);
     }

@@ -42,7 +42,7 @@ fn as_held(snapshot: &Snapshot, nodes: &Nodes, offered: Contents) -> Result<Cont
 
 impl Shipping {
     pub(crate) async fn begin_image(&self, user: &User, request: BeginImage) -> Result<Upload, StatusError> {
-        let NewImage { contents, source_id, command, avoid, .. } = request.body;
+        let NewImage { contents, source_id, command, avoid } = request.body;
         rights::may_ship(&self.pipeline, user, contents.name.namespace()).await?;
         contents.check().map_err(invalid)?;
 
@@ -57,7 +57,8 @@ impl Shipping {
             upload.warnings.push("all nodes are simulated, so no image is shipped".to_owned());
             return Ok(upload);
         }
-        upload.warnings = placement::check_platform(&nodes, contents)?;
+        upload.architecture_warning = placement::check_platform(&nodes, contents)?;
+        upload.warnings.extend(upload.architecture_warning.clone());
         if request.dry_run {
             return Ok(upload);
         }
@@ -82,14 +83,16 @@ impl Shipping {
             return Err(StatusError::new(Reason::Conflict, format!("namespace {namespace} is being deleted")));
         }
         let limit = barque_teams::limits::image_bytes(snapshot, namespace);
-        aside(|| quota::make_room(snapshot, contents, limit, self.collects_garbage(), self.pipeline.world().now()))
+        aside(|| {
+            quota::make_room(snapshot, contents, limit, self.config.collects_garbage(), self.pipeline.world().now())
+        })
     }
 
     /// Deletes old images of the namespace for a new one that the `full` nodes have refused; false if none can go.
     pub(crate) async fn make_disk_room(&self, new: &Contents, full: &BTreeSet<String>) -> Result<bool, StatusError> {
         let snapshot = self.pipeline.snapshot(Consistency::Linearizable).await?;
         let now = self.pipeline.world().now();
-        let evicted = aside(|| quota::make_disk_room(&snapshot, new, full, self.collects_garbage(), now))?;
+        let evicted = aside(|| quota::make_disk_room(&snapshot, new, full, self.config.collects_garbage(), now))?;
         if evicted.is_empty() {
             return Ok(false);
         }

@@ -19,7 +19,7 @@ use tracing::info;
 
 use crate::agents::Agent;
 use crate::needs::{self, Need};
-use crate::nodes::{self, Runtime};
+use crate::nodes::{self, Node};
 use crate::records::{self, Image};
 use crate::{Shipping, WRITE_ATTEMPTS, contended, not_shipped, rights, saving};
 
@@ -36,7 +36,8 @@ fn invalid(error: Invalid) -> StatusError {
 fn view(snapshot: &Snapshot, namespace: &str, images: &[Image], uploads: bool) -> ImageList {
     let nodes = nodes::all(snapshot);
     let needs = needs::of(snapshot, &images.iter().map(|image| image.name().namespace()).collect());
-    let mut list = ImageList::default();
+    // Commands of 0.6.0 send compressed layers only if they are told so.
+    let mut list = ImageList { accepts_compressed: true, ..ImageList::default() };
     for image in images {
         let time = Timestamp::from_second(image.shipped_at).map_or_else(|_| "unknown".to_owned(), format_time);
         let mut item = ShippedImage::new(image.sent.clone(), image.user.clone(), time);
@@ -48,10 +49,9 @@ fn view(snapshot: &Snapshot, namespace: &str, images: &[Image], uploads: bool) -
             list.awaiting_backup.push(image.name().to_string());
         }
     }
-    list.accepts_compressed = !nodes.values().any(|node| node.needs_plain_layers);
     list.used_bytes = records::used_bytes(images.iter().map(Image::contents));
     list.limit_bytes = barque_teams::limits::image_bytes(snapshot, namespace);
-    let platforms = nodes.into_values().filter(|node| node.runtime == Runtime::Docker).map(|node| node.platform);
+    let platforms = nodes.into_values().filter(Node::is_real).map(|node| node.platform);
     list.platforms = platforms.collect::<BTreeSet<_>>().into_iter().collect();
     list
 }
@@ -82,7 +82,7 @@ impl Shipping {
 
     pub(crate) async fn write_image(&self, user: &User, request: WriteImage) -> Result<Position, StatusError> {
         let name = self.authorized(user, &request.image).await?;
-        let at = Position::new(request.file.parse::<Digest>().map_err(invalid)?, request.offset);
+        let at = Position { file: request.file.parse::<Digest>().map_err(invalid)?, offset: request.offset };
         let data = request.body.0;
         if data.len() > CHUNK_BYTES + if request.gzip { GZIP_OVERHEAD_BYTES } else { 0 } {
             return Err(StatusError::bad_request(format!("a chunk may have at most {CHUNK_BYTES} bytes")));
@@ -101,7 +101,7 @@ impl Shipping {
         }
         let agent = Agent::pooled(&self.pool, &self.streams, &request.node).await?;
         let offset = agent.write(&name, &at, data, request.gzip).await?;
-        Ok(Position::new(at.file, offset))
+        Ok(Position { file: at.file, offset })
     }
 
     pub(crate) async fn commit_image(&self, user: &User, request: CommitImage) -> Result<Replication, StatusError> {

@@ -1,7 +1,8 @@
 //! Who may use shipped, copied and pinned images, on nodes whose registry is down.
 
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
@@ -128,8 +129,7 @@ impl Node {
         let fake = Arc::new(Fake { dir: dir.path().to_owned(), ..Fake::default() });
         let docker_config = Some(dir.path().join("config.json"));
         let options = ImageOptions { docker_config, credentials_verification, ..ImageOptions::default() };
-        let manager = Manager::new(fake.clone(), dir.path(), &options);
-        manager.connect(fake.clone());
+        let manager = Manager::new(fake.clone(), fake.clone(), dir.path(), &options);
         manager.archived.send_replace(Some(BTreeSet::new()));
         Self { fake, manager, _dir: dir }
     }

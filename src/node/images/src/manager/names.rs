@@ -37,7 +37,7 @@ impl Manager {
         let Some(image) = found? else { return Ok(None) };
         let (records, complete) = self.store.read()?;
         let Some(pin) = records.pin(name, &image) else { return Ok(None) };
-        let details = self.puller.cluster()?.details(&image.id).await?;
+        let details = self.puller.cluster.details(&image.id).await?;
         let trust_preloaded = complete && !self.is_unclaimed(&records, &image).await?;
         self.remember(&records, &pin, &image).await;
         Ok(pin.name.digest().map(|digest| Cached {
@@ -100,7 +100,7 @@ impl Manager {
         if records.unclaimed.is_empty() || records.images.contains_key(&image.id) {
             return Ok(false);
         }
-        let layers = self.puller.cluster()?.details(&image.id).await?.layers;
+        let layers = self.puller.cluster.details(&image.id).await?.layers;
         Ok(records.unclaimed.iter().any(|copy| copy.may_be(image, &layers)))
     }
 }

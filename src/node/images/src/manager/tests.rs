@@ -1,6 +1,8 @@
 //! The manager over an engine in memory.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::io::Read;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream};
@@ -8,6 +10,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
+use crate::cluster::{Details, Fetched};
 use crate::engine::Progress;
 
 const PRIVATE: &str = "r.example/private:a";
@@ -65,6 +68,36 @@ impl Engine for FakeEngine {
     }
 }
 
+/// A cluster that holds no image.
+struct NoCopies;
+
+#[async_trait]
+impl Cluster for NoCopies {
+    async fn deliver(&self, _: &Name) -> Result<(), Error> {
+        Err(Error::Interrupted)
+    }
+
+    async fn fetch(&self, _: &Reference, _: &[PullSecret], _: bool) -> Result<Option<Fetched>, Error> {
+        Ok(None)
+    }
+
+    async fn load(&self, _: Box<dyn Read + Send>) -> Result<String, Error> {
+        Err(Error::Interrupted)
+    }
+
+    async fn details(&self, _: &str) -> Result<Details, Error> {
+        Ok(Details::default())
+    }
+
+    async fn resolve(&self, _: &Reference, _: Option<&Credentials>) -> Result<String, Error> {
+        Err(Error::Interrupted)
+    }
+
+    fn platform(&self) -> &'static str {
+        "linux/amd64"
+    }
+}
+
 struct Node {
     engine: Arc<FakeEngine>,
     dir: Arc<tempfile::TempDir>,
@@ -79,7 +112,7 @@ impl Node {
 
     fn start(engine: Arc<FakeEngine>, dir: Arc<tempfile::TempDir>, mut options: ImageOptions) -> Self {
         options.docker_config = Some(dir.path().join("config.json"));
-        let manager = Arc::new(Manager::new(engine.clone(), dir.path(), &options));
+        let manager = Arc::new(Manager::new(engine.clone(), Arc::new(NoCopies), dir.path(), &options));
         let running = Arc::clone(&manager);
         Self { engine, dir, manager, _task: AbortOnDropHandle::new(tokio::spawn(async move { running.run().await })) }
     }

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::Puller;
-use crate::cluster::{Cluster, Fetched};
+use crate::cluster::Fetched;
 use crate::depot::DepotError;
 use crate::engine::{Error, Image};
 use crate::keyring::PullSecret;
@@ -24,30 +24,11 @@ use crate::shipped::Name;
 /// A copy for a digest starts once the pull has been silent for this long. Both yield the same bytes.
 const EARLY_COPY_DELAY: Duration = Duration::from_secs(5);
 
-/// Why an image from the cluster is not loaded. The released [`Error`] can hold it only as text.
-#[derive(Debug, thiserror::Error)]
-enum Unusable {
-    #[error("the agent is not connected to a cluster")]
-    NoCluster,
-    #[error("the image's files on this node are incomplete")]
-    Incomplete,
-    #[error("the image on node {0} has another digest")]
-    Digest(String),
-    #[error("this Pod may not use the image on node {0}")]
-    Denied(String),
-    #[error("the image is for {image}, and this node is {node}")]
-    Platform { image: String, node: String },
-}
-
 fn failed(error: impl std::error::Error) -> Error {
     Error::Engine(errors::chain(&error))
 }
 
 impl Puller {
-    pub fn cluster(&self) -> Result<&dyn Cluster, Error> {
-        Ok(self.cluster.get().ok_or_else(|| failed(Unusable::NoCluster))?.as_ref())
-    }
-
     /// The name's lock is free during the delivery, whose commit may load the image.
     pub(super) async fn obtain_shipped(&self, reference: &Reference) -> Result<Image, Error> {
         let name: Name = reference.as_written().parse().map_err(failed)?;
@@ -56,11 +37,11 @@ impl Puller {
             Err(error) => error,
         };
         match self.depot.verify(&name).await {
-            Ok(()) if error != failed(Unusable::Incomplete) => return Err(error),
+            Ok(()) if error != Error::Incomplete => return Err(error),
             Ok(()) | Err(DepotError::Missing(_)) => {}
             Err(error) => tracing::warn!(image = %name, error = errors::chain(&error), "fetching the image again"),
         }
-        self.cluster()?.deliver(&name).await?;
+        self.cluster.deliver(&name).await?;
         self.load_shipped(&name).await
     }
 
@@ -97,11 +78,11 @@ impl Puller {
     }
 
     async fn archive(&self, name: &Name, skip: usize) -> Result<Box<dyn Read + Send>, Error> {
-        self.depot.archive_above(name, skip).await.map_err(failed)?.ok_or_else(|| failed(Unusable::Incomplete))
+        self.depot.archive_above(name, skip).await.map_err(failed)?.ok_or(Error::Incomplete)
     }
 
     async fn load(&self, archive: Box<dyn Read + Send>) -> Result<Image, Error> {
-        let name = self.cluster()?.load(archive).await?;
+        let name = self.cluster.load(archive).await?;
         self.engine.inspect(&name).await?.ok_or(Error::Vanished)
     }
 
@@ -132,7 +113,7 @@ impl Puller {
 
     /// `None` if the cluster does not copy images.
     async fn copy(&self, name: &Reference, secrets: &[PullSecret]) -> Result<Option<Image>, Error> {
-        let Some(cluster) = self.cluster.get() else { return Ok(None) };
+        let cluster = &self.cluster;
         let accepts_preloaded = match self.verification {
             Verification::NeverVerify => true,
             Verification::NeverVerifyPreloadedImages => self.store.read()?.1,
@@ -142,11 +123,11 @@ impl Puller {
             return Ok(None);
         };
         let Some(origin) = cached.origin(secrets, accepts_preloaded) else {
-            return Err(failed(Unusable::Denied(node)));
+            return Err(Error::Denied(node));
         };
         let is_wanted = name.digest().is_none_or(|digest| digest == cached.digest);
         let Some(pinned) = name.with_digest(&cached.digest).filter(|_| is_wanted) else {
-            return Err(failed(Unusable::Digest(node)));
+            return Err(Error::Digest(node));
         };
         let tag = (!name.has_digest()).then(|| name.to_string());
         let open = tokio::task::spawn_blocking(move || {
@@ -156,7 +137,7 @@ impl Puller {
         });
         let (platform, layers, archive) = open.await.map_err(|_| Error::Interrupted)?.map_err(failed)?;
         if platform != cluster.platform() {
-            return Err(failed(Unusable::Platform { image: platform, node: cluster.platform().to_owned() }));
+            return Err(Error::Platform { image: platform, node: cluster.platform().to_owned() });
         }
         let previous_id = self.begin(name, true).await?;
         let unclaimed = Unclaimed::new(name, &layers);
