@@ -96,17 +96,16 @@ pub fn image(project: &mut Project<'_>, name: &str, service: &Node<'_>) -> Resul
     let named = service.get("image").text()?.filter(|image| !image.is_empty());
     let section = service.get("build");
     let Some(builder) = builder(project, name, service)? else {
-        let flag = if project.choices.ships { "--build" } else { "--registry" };
+        let flag = if project.options.ships { "--build" } else { "--registry" };
         section.skip(format!("pass {flag} to build it; the nodes pull `image` instead"));
         let why = if section.is_set() {
             "no image: pass --registry to build and push one"
         } else {
             "no image: name one under `image`"
         };
-        let chosen = project.choices.images.get(&object_name(name)).map(String::as_str);
-        return chosen.or(named).map(str::to_owned).ok_or_else(|| service.error(why));
+        return project.chosen_image(name).or(named).map(str::to_owned).ok_or_else(|| service.error(why));
     };
-    let built = project.options.images.get(&builder).cloned();
+    let built = project.options.built_images.get(&builder).cloned();
     let repository = repository(project, &builder)?;
     if section.is_set() {
         // Also after the build, so that the same keys count as used.
@@ -123,13 +122,13 @@ pub fn is_built(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result
 
 /// Whether a service's image is pinned or shipped, so that a pull could not change it.
 pub fn is_immutable(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<bool, Error> {
-    Ok(project.choices.images.contains_key(&object_name(name))
+    Ok(project.chosen_image(name).is_some()
         || (project.options.registry.is_none() && is_built(project, name, service)?))
 }
 
 /// Whether a service has a `build` that is carried out.
 pub fn runs(project: &Project<'_>, name: &str, service: &Node<'_>) -> bool {
-    let is_shipped = project.choices.ships && (named_image(service).is_none() || project.choices.builds.contains(name));
+    let is_shipped = project.options.ships && (named_image(service).is_none() || project.options.builds.contains(name));
     !service.value["build"].is_null() && (is_shipped || project.options.registry.is_some())
 }
 
@@ -138,7 +137,7 @@ fn builder(project: &Project<'_>, name: &str, service: &Node<'_>) -> Result<Opti
     if !service.value["build"].is_null() {
         return Ok(runs(project, name, service).then(|| name.to_owned()));
     }
-    if project.options.registry.is_none() && project.choices.builds.is_empty() {
+    if project.options.registry.is_none() && project.options.builds.is_empty() {
         return Ok(None);
     }
     let untagged = |service: &Node<'_>| named_image(service).map(|it| it.trim_end_matches(":latest").to_owned());
@@ -201,13 +200,6 @@ pub fn read(project: &Project<'_>, name: &str, service: &Node<'_>, repository: S
     }
     for (key, value) in section.get("labels").entries()? {
         build.labels.insert(key.to_owned(), value.text()?.unwrap_or_default().to_owned());
-    }
-    if project.choices.uses_recipes {
-        return Ok(build);
-    }
-    // Without a named context, Docker would pull a stranger's image of that name.
-    for key in ["additional_contexts", "secrets", "ssh"] {
-        section.get(key).refuse("the build would run without it; build and push this image yourself");
     }
     Ok(build)
 }

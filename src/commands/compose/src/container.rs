@@ -9,7 +9,7 @@ use crate::dotenv::EnvFile;
 use crate::node::Node;
 use crate::private::{Private, mark};
 use crate::project::{Project, object_name, secret};
-use crate::{Error, Variables, build, health};
+use crate::{Error, Variables, build, health, migrate};
 
 /// The container, without ports and mounts. A Secret that it reads is also added to `inputs`.
 /// The flag says that its probe [has variables](health::Probe::has_variables).
@@ -87,7 +87,7 @@ pub fn convert(
     let context = &mut container["securityContext"];
     let drops_all = context["capabilities"]["drop"].as_array().is_some_and(|all| all.contains(&json!("ALL")));
     let is_restricted = drops_all && context["allowPrivilegeEscalation"] == false;
-    if is_restricted && context["runAsUser"].as_u64() > Some(0) && !project.keeps_earlier_form(name) {
+    if is_restricted && context["runAsUser"].as_u64() > Some(0) && !migrate::keeps_plain_variables(project, name) {
         context["runAsNonRoot"] = json!(true);
     }
     Ok((container, probe.has_variables))

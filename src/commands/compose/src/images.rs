@@ -10,15 +10,15 @@ use barque_api::compose::{self, Image};
 use serde_json::{Value, json};
 
 use crate::Conversion;
+use crate::migrate::Stored;
 use crate::mounts::anonymous_name;
 use crate::project::{NAME_LABEL, object_name};
 
-/// Annotation of a workload: its [`Image`] as JSON, or `null`. Workloads of earlier releases lack it.
+/// Annotation of a workload: its [`Image`] as JSON, or `null`.
 pub const DESCRIPTION: &str = "barque.dev/image";
 /// Annotation of the claim for an image's `VOLUME`: `SERVICE:PATH`. It remains when the project is removed.
 pub const CLAIMED_FOR: &str = "barque.dev/image-volume";
-/// Annotation of a workload: the project's unknown keys at its apply, as a JSON list. Workloads up to 0.5.0 lack it.
-/// They get it with their next image, so that an upgrade alone changes none of them.
+/// Annotation of a workload: the project's unknown keys at its apply, as a JSON list.
 pub const UNKNOWN_KEYS: &str = "barque.dev/unknown-keys";
 /// Ends a Pod that an interrupted command has left.
 const DEADLINE_SECONDS: u64 = 900;
@@ -30,6 +30,7 @@ const SCRATCH: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/var/run"];
 #[derive(Debug, Clone, Default)]
 pub struct Images {
     services: BTreeMap<String, Service>,
+    pub(crate) stored: Stored,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -39,23 +40,13 @@ struct Service {
     claimed: Vec<String>,
     /// The volumes that its previous image declares, and the new one does not.
     dropped: Vec<String>,
-    /// Its workload lacks a [`DESCRIPTION`].
-    is_of_earlier_release: bool,
     is_scaled: bool,
     /// A node was to describe its image, and has not.
     is_undescribed: bool,
     populate_from: Option<String>,
     pod: Option<RunningPod>,
-    deployed: Option<Deployed>,
-}
-
-/// What a service's newest workload was applied with.
-#[derive(Debug, Clone)]
-struct Deployed {
-    /// Of its Pods.
-    template: Value,
-    /// Its [`UNKNOWN_KEYS`].
-    unknown_keys: Option<Vec<String>>,
+    /// The [`UNKNOWN_KEYS`] of its newest workload.
+    unknown_keys: Vec<String>,
 }
 
 /// The oldest Pod of a service.
@@ -96,25 +87,23 @@ impl Images {
     /// From the project's workloads, Pods and claims.
     pub fn of(workloads: &[Value], pods: &[Value], claims: &[Value]) -> Self {
         let mut services = BTreeMap::<String, Service>::new();
-        for workload in by_age(workloads) {
+        let (workloads, pods) = (by_age(workloads), by_age(pods));
+        let stored = Stored::of(&workloads, &pods);
+        for workload in workloads {
             let template = &workload["spec"]["template"]["metadata"];
             let Some(name) = text(&template["labels"][NAME_LABEL]) else { continue };
             let description = workload["metadata"]["annotations"][DESCRIPTION].as_str();
             let unknown_keys = workload["metadata"]["annotations"][UNKNOWN_KEYS].as_str();
             let service = Service {
-                deployed: Some(Deployed {
-                    template: workload["spec"]["template"].clone(),
-                    unknown_keys: unknown_keys.and_then(|json| serde_json::from_str(json).ok()),
-                }),
+                unknown_keys: unknown_keys.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default(),
                 image: description.and_then(|json| serde_json::from_str(json).ok()),
-                is_of_earlier_release: description.is_none(),
                 is_scaled: workload["spec"]["replicas"].as_u64().is_some_and(|replicas| replicas > 1),
                 populate_from: text(&template["annotations"][compose::POPULATE_FROM]),
                 ..Service::default()
             };
             services.insert(name, service);
         }
-        for pod in by_age(pods).into_iter().filter(|pod| pod["status"]["phase"] == "Running") {
+        for pod in pods.into_iter().filter(|pod| pod["status"]["phase"] == "Running") {
             let service = pod["metadata"]["labels"][NAME_LABEL].as_str().and_then(|name| services.get_mut(name));
             let (Some(service), Some(uid), Some(node)) =
                 (service, text(&pod["metadata"]["uid"]), text(&pod["spec"]["nodeName"]))
@@ -136,13 +125,13 @@ impl Images {
                 services.entry(object_name(service)).or_default().claimed.push(path.to_owned());
             }
         }
-        Self { services }
+        Self { services, stored }
     }
 
     /// The images of a conversion that are not known, or may have changed.
     pub fn inspections(&self, conversion: &Conversion) -> Vec<Inspection> {
         let mut all: Vec<Inspection> = Vec::new();
-        for spec in conversion.converted.objects.iter().map(|object| &object["spec"]["template"]["spec"]) {
+        for spec in conversion.objects.iter().map(|object| &object["spec"]["template"]["spec"]) {
             let container = &spec["containers"][0];
             let (Some(name), Some(image)) = (text(&container["name"]), text(&container["image"])) else { continue };
             let service = self.services.get(&name);
@@ -150,7 +139,7 @@ impl Images {
             if known.is_some_and(|known| known.name == image) && container["imagePullPolicy"] != "Always" {
                 continue;
             }
-            // The response also shows that the agent there is new enough to hand over the Pod's anonymous volumes.
+            // The response also shows that the agent there can hand over the Pod's anonymous volumes.
             let node = service.filter(|it| known.is_none() && !it.is_scaled).and_then(|it| it.pod.as_ref());
             let pod = inspecting_pod(spec, node.map(|pod| pod.node.as_str()));
             match all.iter_mut().find(|other| other.pod == pod) {
@@ -196,10 +185,8 @@ impl Images {
         self.learn_nothing(inspection);
         for name in &inspection.services {
             let service = self.services.entry(name.clone()).or_default();
-            if service.image.is_none() && !service.is_of_earlier_release {
-                let mut image = Image::default();
-                image.volumes.clone_from(&service.claimed);
-                service.image = Some(image);
+            if service.image.is_none() && !self.stored.lacks_description(name) {
+                service.image = Some(Image { volumes: service.claimed.clone(), ..Image::default() });
             }
         }
     }
@@ -229,7 +216,7 @@ impl Images {
 
     /// Whether a restart of the service might lose data that nothing is known of.
     pub(crate) fn is_unsafe_to_restart(&self, service: &str) -> bool {
-        self.service(service).is_some_and(|it| it.is_of_earlier_release && it.image.is_none())
+        self.stored.lacks_description(&object_name(service)) && self.image(service).is_none()
     }
 
     /// Whether such a service runs, and its inspection has failed, so that this apply cannot move the data.
@@ -238,31 +225,9 @@ impl Images {
             && self.service(service).is_some_and(|it| it.is_undescribed && it.pod.is_some() && !it.is_scaled)
     }
 
-    fn deployed(&self, service: &str) -> Option<&Deployed> {
-        self.service(service)?.deployed.as_ref()
-    }
-
-    /// Whether the service's workload lacks [`UNKNOWN_KEYS`], and already has this image.
-    pub(crate) fn stays_unrecorded(&self, service: &str, image: Option<&str>) -> bool {
-        self.deployed(service).is_some_and(|it| {
-            it.unknown_keys.is_none() && it.template["spec"]["containers"][0]["image"].as_str() == image
-        })
-    }
-
-    /// The Pod template of the service's workload, if that lacks [`UNKNOWN_KEYS`].
-    pub(crate) fn template(&self, service: &str) -> Option<&Value> {
-        self.deployed(service).filter(|deployed| deployed.unknown_keys.is_none()).map(|deployed| &deployed.template)
-    }
-
-    /// Whether the project runs with an unknown key, or is too old to tell. `service` is the one that has the key.
-    pub(crate) fn may_run_with(&self, key: &str, service: Option<&str>) -> bool {
-        let all = || self.services.values().filter_map(|it| it.deployed.as_ref());
-        let is_unrecorded = |deployed: &Deployed| deployed.unknown_keys.is_none();
-        let cannot_tell = match service {
-            Some(service) => self.deployed(service).is_some_and(is_unrecorded),
-            None => all().next().is_some() && all().all(is_unrecorded),
-        };
-        cannot_tell || all().flat_map(|it| it.unknown_keys.iter().flatten()).any(|recorded| recorded == key)
+    /// Whether the project was applied with this unknown key.
+    pub(crate) fn runs_with(&self, key: &str) -> bool {
+        self.services.values().flat_map(|service| &service.unknown_keys).any(|recorded| recorded == key)
     }
 
     pub(crate) fn has_claim(&self, service: &str, path: &str) -> bool {

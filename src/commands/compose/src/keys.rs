@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use crate::node::{Log, UnknownKey, join};
+use crate::node::{Log, join};
 
 /// The least Jaro similarity of a key that is suggested.
 const SIMILAR: f64 = 0.7;
@@ -101,29 +101,26 @@ const KEYS: &[(&str, &str)] = &[
 
 /// Notes the unknown keys of a document, or of a part that is laid out like one.
 pub fn find_unknown(document: &Value, log: &Log) {
-    visit(document, "", "", "", None, log);
+    visit(document, "", "", log);
 }
 
-/// `pattern` is the `path` as [`KEYS`] has it, and `pointer` as JSON has it.
-fn visit(value: &Value, pattern: &str, path: &str, pointer: &str, service: Option<&str>, log: &Log) {
+/// `pattern` is the `path` as [`KEYS`] has it.
+fn visit(value: &Value, pattern: &str, path: &str, log: &Log) {
     for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-        visit(item, pattern, &format!("{path}[{index}]"), &format!("{pointer}/{index}"), service, log);
+        visit(item, pattern, &format!("{path}[{index}]"), log);
     }
     let Some(map) = value.as_object() else { return };
     let known = KEYS.iter().find(|(mapping, _)| *mapping == pattern).map(|(_, keys)| *keys);
     let named = join(pattern, NAME);
     for (key, child) in map.iter().filter(|(key, _)| !key.starts_with("x-")) {
-        let (path, own) = (join(path, key), format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1")));
+        let path = join(path, key);
         match known {
             Some(known) if known.split(' ').any(|name| name == key) => {
-                visit(child, &join(pattern, key), &path, &own, service, log);
+                visit(child, &join(pattern, key), &path, log);
             }
-            Some(known) => {
-                let (service, name, parent) = (service.map(str::to_owned), key.clone(), pointer.to_owned());
-                log.note_unknown(path, UnknownKey { service, nearest: nearest(key, known), name, parent });
-            }
+            Some(known) => log.note_unknown(path, nearest(key, known)),
             None if KEYS.iter().any(|(mapping, _)| *mapping == named) => {
-                visit(child, &named, &path, &own, service.or((pattern == "services").then_some(key.as_str())), log);
+                visit(child, &named, &path, log);
             }
             None => {}
         }

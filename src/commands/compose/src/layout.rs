@@ -85,7 +85,7 @@ impl Layout {
                     }
                     (_, Some((volume, _))) => {
                         has_data |= existing.has(&volume);
-                        if project.choices.classes.is_rbd(&volume, wanted_class(project, mount)) {
+                        if project.options.classes.is_rbd(&volume, wanted_class(project, mount)) {
                             rbd_claims.insert(volume);
                         } else if !custom.contains(&volume) && !existing.has_other_default {
                             claims.insert(volume);
@@ -101,7 +101,7 @@ impl Layout {
             candidates.push(Candidate { name, service, claims, rbd_claims, paths, nodes, anchors: Anchors::new() });
         }
         pins::assign(&mut candidates, existing, |path| {
-            project.choices.moves_in || project.choices.classes.is_copied(&pins::anchor_name(&path.to_string_lossy()))
+            project.options.moves_in || project.options.classes.is_copied(&pins::anchor_name(&path.to_string_lossy()))
         });
         layout.companions = pins::companions(&candidates);
         layout.anchors = candidates.into_iter().map(|it| (it.name.to_owned(), it.anchors)).collect();
@@ -168,14 +168,14 @@ fn wanted_class<'a>(project: &'a Project<'_>, mount: &'a Mount<'_>) -> Option<&'
 
 /// A waiver asks for an empty claim.
 fn gets_files(project: &Project<'_>, mount: &Mount<'_>, path: &str) -> bool {
-    let (claim, choices) = (name_in_project(path), project.choices);
-    if project.options.existing.has(&claim) {
-        return choices.classes.is_copied(&claim);
+    let (claim, options) = (name_in_project(path), project.options);
+    if options.existing.has(&claim) {
+        return options.classes.is_copied(&claim);
     }
-    choices.copies_directories
+    options.copies_directories
         && !mount.read_only
         && !mount.item.is_waived()
-        && (choices.moves_in || has_files(project.files, path))
+        && (options.moves_in || has_files(project.files, path))
 }
 
 fn shared_by(files: &dyn Files, mount: &Mount<'_>) -> Option<String> {

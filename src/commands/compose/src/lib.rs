@@ -4,7 +4,7 @@
 //! The conversion reads an untyped tree that records which keys were used, and
 //! every other key becomes a [`Warning`]. So no key is dropped in silence, not even
 //! one of a later version of the specification. A key whose loss would widen access
-//! or strand data is an error instead, unless the user waives it. With [`Choices::checks_keys`],
+//! or strand data is an error instead, unless the user waives it. With [`Options::checks_keys`],
 //! so is a key that the specification does not have.
 //!
 //! Rules: <https://github.com/compose-spec/compose-spec>.
@@ -32,7 +32,7 @@ mod layout;
 mod load;
 mod merge;
 mod middleware;
-mod misspelt;
+mod migrate;
 mod mounts;
 mod names;
 mod network;
@@ -58,8 +58,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use serde_json::Value;
-
 pub use build::{Build, OptionalBuild};
 pub use classes::Classes;
 pub use confine::CONFINED;
@@ -69,7 +67,9 @@ pub use images::{Images, Inspection};
 pub use inputs::Inputs;
 pub use layout::PER_NODE_VOLUMES;
 pub use load::is_compose;
+pub use migrate::DEFERRED_PIN;
 pub use recipe::Recipe;
+use serde_json::Value;
 pub use volumes::{COPIED, Origin, Volume, Volumes};
 
 /// The label with a node's architecture, such as `amd64`.
@@ -113,7 +113,7 @@ pub struct Input {
     pub profiles: Vec<String>,
 }
 
-/// What a conversion needs to know beyond the project's files.
+/// What a conversion needs to know beyond the project's files. The default is that of a caller without a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// Keys that may be dropped although that is unsafe: a whole path, or its end, such as `network_mode`.
@@ -121,67 +121,57 @@ pub struct Options {
     /// The registry for the images of services with `build`.
     pub registry: Option<String>,
     /// The images that were built, by Compose service.
-    pub images: BTreeMap<String, String>,
+    pub built_images: BTreeMap<String, String>,
     /// What the cluster already holds of the project.
     pub existing: Existing,
-}
-
-/// What a caller with a cluster has decided. The default changes nothing.
-#[derive(Debug, Clone, Default)]
-pub struct Choices {
+    /// What is known of the services' images, and what runs of them.
+    pub images: Images,
     /// The caller ships what it builds, so a service without `image` is built even without a registry.
     pub ships: bool,
     /// The services of the [`optional_builds`] that are built too.
     pub builds: BTreeSet<String>,
     /// Pinned or shipped images in place of `image`, by the name of the service's container.
-    pub images: BTreeMap<String, String>,
+    pub chosen_images: BTreeMap<String, String>,
+    /// The user has asked to pin what the registries have now.
+    pub pulls: bool,
     /// Accepts writable bind mounts of sources that the image has, and of configuration.
     pub adapts_bind_mounts: bool,
     /// The cluster serves ports that are bound to `127.0.0.1` or `::1`, and the caller may publish them.
     pub publishes_at_loopback: bool,
-    /// The StorageClasses that it has found.
+    /// The StorageClasses that the caller has found.
     pub classes: Classes,
-    /// It builds by [`recipes`], so the keys that a [`Build`] cannot hold carry over.
-    pub uses_recipes: bool,
     /// The only architecture that a service may run on, by the name of its container. It also holds for the services
     /// that must share its node.
     pub architectures: BTreeMap<String, String>,
-    /// It copies the files of a writable `./directory` into the new claim; see [`volumes()`].
+    /// The caller copies the files of a writable `./directory` into the new claim; see [`volumes()`].
     pub copies_directories: bool,
-    /// It takes the data from a Docker that has run the project. A `./directory` may then have files although it has
-    /// none here, and a service stays with an absolute path even if it only reads there.
+    /// The caller takes the data from a Docker that has run the project. A `./directory` may then have files although
+    /// it has none here, and a service stays with an absolute path even if it only reads there.
     pub moves_in: bool,
     /// A key that the specification does not have is an error, unless the project already runs with it.
     pub checks_keys: bool,
     /// The [`Images`] are those of the cluster that gets the objects. Workloads then record their unknown keys for
-    /// the next apply, and `init` and `host-gateway` carry over where that restarts nothing unasked.
+    /// the next apply, and `init` and `host-gateway` carry over, which could otherwise run a Job again.
     pub records_keys: bool,
     /// The cluster's Traefik enforces Middleware objects, so the middlewares in Traefik labels carry over.
     pub serves_middlewares: bool,
 }
 
-/// The result of [`convert_with`].
-#[derive(Debug)]
-pub struct Conversion {
-    /// The objects and warnings.
-    pub converted: Converted,
-    /// The project's name, as a DNS label.
-    pub project: String,
-    /// If a service asks for a rollback on failure: the seconds for which the release must stay healthy.
-    pub rollback: Option<u64>,
-    /// The images to build before the objects can run.
-    pub builds: Vec<Build>,
-}
-
 /// The result of [`convert`].
 #[derive(Debug)]
-pub struct Converted {
+pub struct Conversion {
     /// The namespace of the objects.
     pub namespace: String,
     /// The objects.
     pub objects: Vec<Value>,
     /// What was left out or behaves differently, sorted by key.
     pub warnings: Vec<Warning>,
+    /// The project's name, as a DNS label.
+    pub project: String,
+    /// If a service asks for a rollback on failure: the seconds for which the release must stay healthy.
+    pub rollback: Option<u64>,
+    /// The images to build before the objects can run.
+    pub builds: Vec<Build>,
 }
 
 /// A key that was left out or behaves differently.
@@ -215,34 +205,26 @@ impl Error {
     }
 }
 
-/// Converts a project with the default [`Options`].
-///
-/// # Errors
-/// When a file is missing or malformed, or a service could not run at all.
-pub fn convert(input: &Input, files: &dyn Files) -> Result<Converted, Error> {
-    Ok(convert_with(input, files, &Options::default())?.converted)
-}
-
-/// Converts a project without knowing what its images declare.
+/// Converts a project.
 ///
 /// # Errors
 /// When a file is missing or malformed, a service could not run at all, or a key that is not waived cannot be
 /// dropped safely.
-pub fn convert_with(input: &Input, files: &dyn Files, options: &Options) -> Result<Conversion, Error> {
-    convert_with_images(input, files, options, &Images::default())
-}
-
-/// Converts a project.
-///
-/// # Errors
-/// As [`convert_with`].
-pub fn convert_with_images(
-    input: &Input,
-    files: &dyn Files,
-    options: &Options,
-    images: &Images,
-) -> Result<Conversion, Error> {
-    convert_with_choices(input, files, options, images, &Choices::default())
+pub fn convert(input: &Input, files: &dyn Files, options: &Options) -> Result<Conversion, Error> {
+    with_project(input, files, options, |mut project| {
+        project.forms = migrate::Forms::of(&project)?;
+        workload::convert_all(&mut project)?;
+        // So that their keys count as used.
+        recipe::all(&project)?;
+        let project::Project { root, namespace, objects, name, rollback, builds, .. } = project;
+        if options.checks_keys {
+            root.log.refuse_unknown(|key| options.images.runs_with(key));
+        }
+        root.get("version").ignore();
+        root.report_unused();
+        root.log.check_refusals()?;
+        Ok(Conversion { namespace, objects, warnings: root.log.warnings(), project: name, rollback, builds })
+    })
 }
 
 /// The active services that have both `build` and `image`.
@@ -250,11 +232,10 @@ pub fn convert_with_images(
 /// # Errors
 /// When a file is missing or malformed.
 pub fn optional_builds(input: &Input, files: &dyn Files, options: &Options) -> Result<Vec<OptionalBuild>, Error> {
-    let (log, images, choices) = (node::Log::new(&options.waived), Images::default(), Choices::default());
-    let (document, variables) = load::load(input, files, &log)?;
-    let root = node::Node::root(&document, &log);
-    let project = project::Project::new(root, input, &variables, files, options, &images, &choices)?;
-    Ok(project.services()?.iter().filter_map(|(name, service)| OptionalBuild::of(files, name, service)).collect())
+    with_project(input, files, options, |project| {
+        let services = project.services()?;
+        Ok(services.iter().filter_map(|(name, service)| OptionalBuild::of(files, name, service)).collect())
+    })
 }
 
 /// The Kubernetes names of the services whose profiles are not active.
@@ -262,122 +243,44 @@ pub fn optional_builds(input: &Input, files: &dyn Files, options: &Options) -> R
 /// # Errors
 /// When a file is missing or malformed.
 pub fn inactive_services(input: &Input, files: &dyn Files, options: &Options) -> Result<BTreeSet<String>, Error> {
-    let (log, images, choices) = (node::Log::new(&options.waived), Images::default(), Choices::default());
-    let (document, variables) = load::load(input, files, &log)?;
-    let root = node::Node::root(&document, &log);
-    let project = project::Project::new(root, input, &variables, files, options, &images, &choices)?;
-    let mut inactive = BTreeSet::new();
-    for (name, service) in project.root.get("services").entries()? {
-        if !project.is_active(&service)? {
-            inactive.insert(project::object_name(name));
+    with_project(input, files, options, |project| {
+        let mut inactive = BTreeSet::new();
+        for (name, service) in project.root.get("services").entries()? {
+            if !project.is_active(&service)? {
+                inactive.insert(project::object_name(name));
+            }
         }
-    }
-    Ok(inactive)
+        Ok(inactive)
+    })
 }
 
 /// How to make the builds of a conversion, in an order in which each finds the images of the others.
 ///
 /// # Errors
 /// When a file is missing or malformed.
-pub fn recipes(input: &Input, files: &dyn Files, options: &Options, choices: &Choices) -> Result<Vec<Recipe>, Error> {
-    let (log, images) = (node::Log::new(&options.waived), Images::default());
-    let (document, variables) = load::load(input, files, &log)?;
-    let root = node::Node::root(&document, &log);
-    let project = project::Project::new(root, input, &variables, files, options, &images, choices)?;
-    recipe::all(&project)
+pub fn recipes(input: &Input, files: &dyn Files, options: &Options) -> Result<Vec<Recipe>, Error> {
+    with_project(input, files, options, |project| recipe::all(&project))
 }
 
 /// What the claims of the conversion with the same arguments stand for.
 ///
 /// # Errors
 /// When a file is missing or malformed.
-pub fn volumes(
+pub fn volumes(input: &Input, files: &dyn Files, options: &Options) -> Result<Volumes, Error> {
+    with_project(input, files, options, |mut project| {
+        workload::convert_all(&mut project)?;
+        Ok(project.volumes)
+    })
+}
+
+/// Loads the files, and lends `read` the project, which borrows from them.
+fn with_project<T>(
     input: &Input,
     files: &dyn Files,
     options: &Options,
-    images: &Images,
-    choices: &Choices,
-) -> Result<Volumes, Error> {
+    read: impl FnOnce(project::Project<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
     let log = node::Log::new(&options.waived);
     let (document, variables) = load::load(input, files, &log)?;
-    let root = node::Node::root(&document, &log);
-    let mut project = project::Project::new(root, input, &variables, files, options, images, choices)?;
-    convert_services(&mut project)?;
-    Ok(project.volumes)
-}
-
-/// Converts a project whose images may be shipped or pinned.
-///
-/// # Errors
-/// As [`convert_with`].
-pub fn convert_with_choices(
-    input: &Input,
-    files: &dyn Files,
-    options: &Options,
-    images: &Images,
-    choices: &Choices,
-) -> Result<Conversion, Error> {
-    let log = node::Log::new(&options.waived);
-    let (document, variables) = load::load(input, files, &log)?;
-    let root = node::Node::root(&document, &log);
-    let mut project = project::Project::new(root.clone(), input, &variables, files, options, images, choices)?;
-    if !options.existing.jobs.is_empty() {
-        // A Job that the cluster has in its earlier form keeps that: under a new name it would run a second time.
-        let (unread, none) = (node::Log::new(&options.waived), Images::default());
-        let root = node::Node::root(&document, &unread);
-        let mut earlier = project::Project::new(root, input, &variables, files, options, &none, choices)?;
-        earlier.earlier_form = earlier.services()?.iter().map(|(name, _)| project::object_name(name)).collect();
-        convert_services(&mut earlier)?;
-        project.earlier_form = services_of_jobs(&earlier.objects, &options.existing.jobs);
-    }
-    convert_services(&mut project)?;
-    if choices.uses_recipes {
-        // So that their keys count as used.
-        recipe::all(&project)?;
-    }
-    if choices.checks_keys {
-        let active: Vec<&str> = project.services()?.iter().map(|(name, _)| *name).collect();
-        // A correction that does not convert was never applied.
-        let meant = |key: &node::UnknownKey| {
-            let (document, unread) = (misspelt::corrected(&document, key)?, node::Log::new(&options.waived));
-            let root = node::Node::root(&document, &unread);
-            let mut other = project::Project::new(root, input, &variables, files, options, images, choices).ok()?;
-            other.earlier_form.clone_from(&project.earlier_form);
-            convert_services(&mut other).ok()?;
-            Some(other.objects)
-        };
-        log.refuse_unknown(|path, key| {
-            images.may_run_with(path, key.service.as_deref().filter(|service| active.contains(service)))
-                && !meant(key).is_some_and(|meant| misspelt::is_new(images, &meant, &project.objects))
-        });
-    }
-    root.get("version").ignore();
-    root.report_unused();
-    log.check_refusals()?;
-    let converted = Converted { namespace: project.namespace, objects: project.objects, warnings: log.warnings() };
-    Ok(Conversion { converted, project: project.name, rollback: project.rollback, builds: project.builds })
-}
-
-fn convert_services(project: &mut project::Project<'_>) -> Result<(), Error> {
-    let plan = workload::Plan::of(project)?;
-    for (name, service) in project.root.get("services").entries()? {
-        if project.is_active(&service)? {
-            workload::convert(project, &plan, name, &service)?;
-        } else if project::is_left_out(&service) {
-            service
-                .skip("the cluster's Traefik takes its place, without its settings, routers and default middlewares");
-        } else {
-            service.skip("none of its profiles is active; see --profile");
-        }
-    }
-    middleware::report_unused(project)
-}
-
-fn services_of_jobs(objects: &[Value], names: &BTreeSet<String>) -> BTreeSet<String> {
-    let jobs = objects.iter().filter(|object| object["kind"] == "Job");
-    let named = jobs.filter(|job| job["metadata"]["name"].as_str().is_some_and(|name| names.contains(name)));
-    named
-        .filter_map(|job| job["spec"]["template"]["spec"]["containers"][0]["name"].as_str())
-        .map(str::to_owned)
-        .collect()
+    read(project::Project::new(node::Node::root(&document, &log), input, &variables, files, options)?)
 }

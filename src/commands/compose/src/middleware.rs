@@ -145,10 +145,10 @@ pub fn convert(project: &mut Project<'_>, router: &Router<'_>) -> Result<Vec<Str
             return Ok(Vec::new());
         }
     };
-    if !project.choices.serves_middlewares {
+    if !project.options.serves_middlewares {
         label.refuse(
             "the route would be open without this protection. To keep it, apply to a cluster that has \
-             traefik.strict and Traefik's CRDs (docs/applications/ingress.md#restrict-access)",
+             the ingress add-on and Traefik's CRDs (docs/applications/ingress.md#restrict-access)",
         );
         return Ok(Vec::new());
     }

@@ -46,7 +46,7 @@ pub fn of<'a>(project: &Project<'a>, service: &str) -> Result<Vec<Mount<'a>>, Er
     let mut last: Vec<Mount<'a>> =
         all.into_iter().rev().filter(|mount| targets.insert(mount.target.trim_end_matches('/'))).collect();
     last.reverse();
-    if project.choices.adapts_bind_mounts {
+    if project.options.adapts_bind_mounts {
         let targets: Vec<&str> = last.iter().map(|mount| mount.target).collect();
         last.retain_mut(|mount| adapt(project, service, mount, &targets));
     }

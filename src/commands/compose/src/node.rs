@@ -29,16 +29,6 @@ pub fn weight(value: &Value) -> usize {
     own + BYTES_PER_VALUE
 }
 
-/// A key that the specification does not have.
-pub struct UnknownKey {
-    /// The service that has it, if any.
-    pub service: Option<String>,
-    pub nearest: Option<&'static str>,
-    pub name: String,
-    /// The JSON pointer of the mapping that has it.
-    pub parent: String,
-}
-
 #[derive(Default)]
 pub struct Log {
     /// In bytes.
@@ -54,8 +44,8 @@ pub struct Log {
     better_waivers: RefCell<BTreeMap<String, &'static str>>,
     /// A port is published that the cluster may refuse after the conversion.
     has_ingress_port: Cell<bool>,
-    /// By their paths.
-    unknown: RefCell<BTreeMap<String, UnknownKey>>,
+    /// The paths of the keys that the specification does not have, each with the key that may be meant.
+    unknown: RefCell<BTreeMap<String, Option<&'static str>>>,
 }
 
 impl Log {
@@ -114,8 +104,8 @@ impl Log {
         self.has_ingress_port.set(true);
     }
 
-    pub fn note_unknown(&self, path: String, key: UnknownKey) {
-        self.unknown.borrow_mut().insert(path, key);
+    pub fn note_unknown(&self, path: String, nearest: Option<&'static str>) {
+        self.unknown.borrow_mut().insert(path, nearest);
     }
 
     pub fn unknown_paths(&self) -> Vec<String> {
@@ -123,15 +113,15 @@ impl Log {
     }
 
     /// Refuses the unknown keys, and only warns of those that `is_deployed` accepts.
-    pub fn refuse_unknown(&self, is_deployed: impl Fn(&str, &UnknownKey) -> bool) {
+    pub fn refuse_unknown(&self, is_deployed: impl Fn(&str) -> bool) {
         // A key without a value is a mistake too.
         let set = Value::Bool(true);
-        for (path, key) in self.unknown.take() {
-            let hint = key.nearest.map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
+        for (path, nearest) in self.unknown.take() {
+            let hint = nearest.map(|name| format!(" (did you mean `{name}`?)")).unwrap_or_default();
             let why = format!("the Compose specification has no such key{hint}");
             self.used.borrow_mut().insert(path.clone());
             let node = Node { value: &set, log: self, path };
-            if is_deployed(&node.path, &key) {
+            if is_deployed(&node.path) {
                 node.skip(why);
             } else {
                 node.refuse(why);

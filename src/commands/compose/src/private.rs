@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::Error;
 use crate::load::PROJECT_NAME;
+use crate::migrate::keeps_plain_variables;
 use crate::mounts::name_for;
 use crate::node::Node;
 use crate::project::{Project, object_name, secret};
@@ -62,7 +63,7 @@ pub struct Private {
 
 impl Private {
     pub fn of(project: &Project<'_>, service: &str) -> Self {
-        let (name, is_off) = (format!("{service}-variables"), project.keeps_earlier_form(service));
+        let (name, is_off) = (format!("{service}-variables"), keeps_plain_variables(project, service));
         Self { name, is_off, has_left_any: false, data: BTreeMap::new(), env: Vec::new() }
     }
 

@@ -10,8 +10,9 @@ use sha2::{Digest, Sha256};
 
 use crate::existing::{ADOPTED, SELECTED_NODE};
 use crate::load::PROJECT_NAME;
+use crate::migrate::Forms;
 use crate::node::{Node, weight};
-use crate::{Build, COPIED, Choices, Error, Files, Images, Input, Options, Variables, Volumes};
+use crate::{Build, COPIED, Error, Files, Images, Input, Options, Variables, Volumes};
 
 pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const PROJECT_LABEL: &str = "app.kubernetes.io/part-of";
@@ -19,6 +20,7 @@ const MEANINGFUL_WHEN_EMPTY: [&str; 3] = ["compress", "emptyDir", "namespaceSele
 
 pub struct Project<'a> {
     pub root: Node<'a>,
+    pub input: &'a Input,
     pub variables: &'a Variables,
     pub files: &'a dyn Files,
     pub namespace: String,
@@ -26,9 +28,7 @@ pub struct Project<'a> {
     pub name: String,
     pub options: &'a Options,
     pub images: &'a Images,
-    pub choices: &'a Choices,
-    /// Services that keep the form which earlier releases gave them, by their Kubernetes names.
-    pub earlier_form: BTreeSet<String>,
+    pub forms: Forms,
     pub builds: Vec<Build>,
     pub volumes: Volumes,
     /// The middlewares that Ingresses use, by their names in the labels.
@@ -91,8 +91,6 @@ impl<'a> Project<'a> {
         variables: &'a Variables,
         files: &'a dyn Files,
         options: &'a Options,
-        images: &'a Images,
-        choices: &'a Choices,
     ) -> Result<Self, Error> {
         root.get("name").text()?;
         let given = variables.get(PROJECT_NAME).map_or("", String::as_str);
@@ -113,15 +111,15 @@ impl<'a> Project<'a> {
         };
         Ok(Self {
             root,
+            input,
             variables,
             files,
             namespace,
             objects,
             name,
             options,
-            images,
-            choices,
-            earlier_form: BTreeSet::new(),
+            images: &options.images,
+            forms: Forms::default(),
             builds: Vec::new(),
             volumes: Volumes::of_project(&given.to_ascii_lowercase()),
             middlewares: BTreeSet::new(),
@@ -140,9 +138,10 @@ impl<'a> Project<'a> {
         Ok(profiles.is_empty() || self.profiles.iter().any(|active| *active == "*" || profiles.contains(active)))
     }
 
-    /// Whether the values of variables stay in a service's workload, because moving them would restart it and do harm.
-    pub fn keeps_earlier_form(&self, service: &str) -> bool {
-        self.earlier_form.contains(&object_name(service)) || self.images.is_unsafe_to_restart(service)
+    /// The pinned or shipped image that takes the place of a service's `image`.
+    pub fn chosen_image(&self, service: &str) -> Option<&'a str> {
+        let chosen = self.options.chosen_images.get(&object_name(service));
+        chosen.filter(|_| !self.forms.is_unpinned(service)).map(String::as_str)
     }
 
     /// The project's name as Docker puts it before those of containers and networks.
@@ -172,7 +171,7 @@ impl<'a> Project<'a> {
         object["metadata"]["name"] = json!(name);
         object["metadata"]["namespace"] = json!(self.namespace);
         object["metadata"]["labels"] = json!({PROJECT_LABEL: self.name});
-        if kind == "PersistentVolumeClaim" && self.choices.classes.is_copied(&name) {
+        if kind == "PersistentVolumeClaim" && self.options.classes.is_copied(&name) {
             object["metadata"]["annotations"][COPIED] = json!("true");
         }
         // A copy has kept it near a filled claim. Repeating that leaves the claim unchanged.

@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::project::Project;
 
 /// Tells the agent which exits are final. A Deployment's Pods can only have the policy `Always`.
-const ANNOTATION: &str = "barque.dev/restart";
+pub const ANNOTATION: &str = "barque.dev/restart";
 /// Keys below `deploy` that show a file to be written for Swarm.
 const STACK_KEYS: [&str; 5] = ["mode", "replicas", "placement", "update_config", "restart_policy"];
 /// How long a release must stay healthy without `monitor`.

@@ -435,8 +435,8 @@ fn memory(size: Option<String>) -> Value {
 
 fn claim(project: &Project<'_>, name: &str, definition: &Node<'_>) -> Result<Value, Error> {
     let class = definition.option("x-storage-class");
-    project.choices.classes.check(name, &class)?;
-    let size = definition.option("x-size").size()?.or_else(|| project.choices.classes.kept_size(name));
+    project.options.classes.check(name, &class)?;
+    let size = definition.option("x-size").size()?.or_else(|| project.options.classes.kept_size(name));
     let size = size.unwrap_or_else(|| DEFAULT_CLAIM_SIZE.to_owned());
     Ok(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {
         "accessModes": ["ReadWriteOnce"],

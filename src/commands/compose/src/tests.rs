@@ -8,6 +8,7 @@ mod images;
 mod ingress;
 mod keys;
 mod middlewares;
+mod migrate;
 mod private;
 mod recipes;
 mod running;
@@ -37,21 +38,21 @@ impl Files for Memory<'_> {
     }
 }
 
-fn run(sources: &[&str], files: &[(&str, &str)]) -> Result<Converted, Error> {
+fn run(sources: &[&str], files: &[(&str, &str)]) -> Result<Conversion, Error> {
     let input = Input {
         sources: sources.iter().map(|text| ("compose.yaml".to_owned(), (*text).to_owned())).collect(),
         directory_name: "My_Shop".to_owned(),
         environment: [("SET", "shell"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         ..Input::default()
     };
-    convert(&input, &Memory(files))
+    convert(&input, &Memory(files), &Options::default())
 }
 
 fn web(keys: &str) -> String {
     format!("services: {{web: {{image: i, {keys}}}}}\n")
 }
 
-impl Converted {
+impl Conversion {
     fn find(&self, kind: &str, name: &str) -> &Value {
         let found = self.objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == name);
         found.unwrap_or_else(|| panic!("no {kind} {name} in {self:#?}"))
@@ -142,9 +143,8 @@ fn a_loopback_port_gets_a_service_of_its_own_where_nodes_serve_it() {
     let ports = "'127.0.0.1:5:50', '[::1]:5:50', '[::1]:6-7:6-7/udp', '10.0.0.1:8:8', '127.0.0.1::9', '[::1]:5:51'";
     let sources = vec![("compose.yaml".to_owned(), web(&format!("ports: [{ports}]")))];
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
-    let choices = Choices { publishes_at_loopback: true, ..Choices::default() };
-    let conversion = convert_with_choices(&input, &Memory(&[]), &Options::default(), &Images::default(), &choices);
-    let converted = conversion.unwrap().converted;
+    let options = Options { publishes_at_loopback: true, ..Options::default() };
+    let converted = convert(&input, &Memory(&[]), &options).unwrap();
     let service = converted.find("Service", "web-loopback");
     let annotation = &service["metadata"]["annotations"][barque_api::published::LOOPBACK_PORTS];
     assert_eq!(annotation, "127.0.0.1:5,[::1]:5,[::1]:6/udp,[::1]:7/udp");

@@ -14,22 +14,22 @@ use crate::names::{self, Names};
 use crate::network::{self, Address, Ports};
 use crate::node::Node;
 use crate::order::{self, DEPENDS_ON};
-use crate::project::{NAME_LABEL, PROJECT_LABEL, Project, checksum, object_name};
+use crate::project::{NAME_LABEL, PROJECT_LABEL, Project, checksum, is_left_out, object_name};
 use crate::restart::{self, Restart};
 use crate::storage::Storage;
-use crate::{ARCHITECTURE_LABEL, Error, agent_keys, container, ingress, signal};
+use crate::{ARCHITECTURE_LABEL, Error, agent_keys, container, ingress, middleware, migrate, signal};
 
 /// Changes with the Secrets and ConfigMaps of a Pod, which restarts it.
 const CHECKSUM_ANNOTATION: &str = "barque.io/compose-checksum";
 /// A user by name, which the agent looks up in the image.
 const USER_ANNOTATION: &str = "barque.dev/user";
-/// The label of nodes whose agent reads that annotation. An older one would run the container as the image's user.
+/// The label of nodes whose agent reads that annotation. A kubelet would run the container as the image's user.
 const NAMED_USERS_LABEL: &str = "barque.dev/named-users";
 /// Compose's default of `stop_grace_period`.
 const GRACE_SECONDS: u64 = 10;
 
 /// What takes a look at all services to decide.
-pub struct Plan {
+struct Plan {
     layout: Layout,
     dependencies: BTreeMap<String, String>,
     names: BTreeMap<String, Names>,
@@ -38,7 +38,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn of(project: &Project<'_>) -> Result<Self, Error> {
+    fn of(project: &Project<'_>) -> Result<Self, Error> {
         Ok(Self {
             layout: Layout::of(project)?,
             dependencies: order::dependencies(project)?,
@@ -49,7 +49,23 @@ impl Plan {
     }
 }
 
-pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Node<'_>) -> Result<(), Error> {
+/// Adds the objects of all active services.
+pub fn convert_all(project: &mut Project<'_>) -> Result<(), Error> {
+    let plan = Plan::of(project)?;
+    for (name, service) in project.root.get("services").entries()? {
+        if project.is_active(&service)? {
+            convert(project, &plan, name, &service)?;
+        } else if is_left_out(&service) {
+            service
+                .skip("the cluster's Traefik takes its place, without its settings, routers and default middlewares");
+        } else {
+            service.skip("none of its profiles is active; see --profile");
+        }
+    }
+    middleware::report_unused(project)
+}
+
+fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Node<'_>) -> Result<(), Error> {
     let deploy = service.get("deploy");
     let (kind, update) = (kind(project, name, &deploy.get("mode"))?, deploy.get("update_config"));
     let replicas = deploy.get("replicas").or(service.get("scale"));
@@ -59,7 +75,7 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     project.rollback = project.rollback.max(restart::rollback(&update)?);
     confine::refuse_sandboxes(service)?;
     let confinement = Confinement::of(project, service, plan.is_segmented)?;
-    let ports = Ports::read(service, confinement.is_closed, project.choices.publishes_at_loopback)?;
+    let ports = Ports::read(service, confinement.is_closed, project.options.publishes_at_loopback)?;
     let container_ports = ports.of_container();
 
     if is_single {
@@ -68,10 +84,7 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     let mut storage = Storage::convert(project, &plan.layout, name, service, is_single)?;
     let (mut container, probe_has_variables) =
         container::convert(project, name, service, kind == "Job", &mut storage.inputs)?;
-    let records_keys = project.choices.records_keys;
-    let is_recorded = records_keys
-        && (service.get(agent_keys::MAY_RESTART).flag()? == Some(true)
-            || !project.images.stays_unrecorded(name, container["image"].as_str()));
+    let records_keys = project.options.records_keys;
     let mut pod = pod(service, records_keys)?;
     if let Some(services) = plan.layout.companions(name) {
         pod["affinity"]["podAffinity"] = pod_affinity(project, services);
@@ -93,7 +106,8 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     pod["containers"] = json!([container]);
     pod["volumes"] = json!(volumes);
     let user = container::named_user(service)?;
-    let earlier = if kind == "Job" && user.is_none() { earlier_job(project, name, count, &notes, &pod) } else { None };
+    let earlier =
+        if kind == "Job" && user.is_none() { migrate::earlier_job(project, name, count, &notes, &pod) } else { None };
     notes.append(&mut added);
     if is_unique {
         // A value from the file stays: it can make several services exclude each other.
@@ -143,16 +157,16 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
             ("apps/v1", spec)
         }
     };
-    // Earlier releases dropped the signal. Their Job stays as it is: under a new name it would run a second time.
+    // A Job that the cluster has without one of these stays as it is: under a new name it would run a second time.
+    let is_stored_job = |spec: &Value| kind == "Job" && migrate::has_job(project, name, spec);
     if let Some(stop_signal) = stop_signal
-        && !(kind == "Job" && has_job(project, name, &spec))
+        && !is_stored_job(&spec)
     {
         signal::set(&mut spec, &stop_signal);
     }
-    let for_agent = if records_keys { agent_keys::annotations(name, service, !is_recorded)? } else { Vec::new() };
-    // They dropped these keys too.
-    if !(kind == "Job" && has_job(project, name, &spec)) {
-        for (key, value) in for_agent {
+    if records_keys {
+        let obstacle = migrate::against_agent_keys(project, name, is_stored_job(&spec));
+        for (key, value) in agent_keys::annotations(name, service, obstacle.as_deref())? {
             spec["template"]["metadata"]["annotations"][key] = json!(value);
         }
     }
@@ -172,7 +186,10 @@ pub fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Nod
     if service.get("x-shares-data").flag()? == Some(true) {
         metadata["annotations"][uniqueness::writers::SHARES_DATA] = json!("true");
     }
-    if is_recorded {
+    if let Some(pin) = migrate::deferred_pin(project, name, service) {
+        metadata["annotations"][migrate::DEFERRED_PIN] = json!(pin);
+    }
+    if records_keys && !project.forms.lacks_agent_keys(name) {
         metadata["annotations"][UNKNOWN_KEYS] = json!(json!(service.log.unknown_paths()).to_string());
     }
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
@@ -193,30 +210,8 @@ fn refuse_unknown_volumes(project: &Project<'_>, name: &str, service: &Node<'_>)
 }
 
 /// A Job cannot be changed, so a changed task is another Job.
-fn job_name(service: &str, spec: &Value) -> String {
+pub fn job_name(service: &str, spec: &Value) -> String {
     format!("{service}-{}", checksum(&spec.to_string()))
-}
-
-fn has_job(project: &Project<'_>, service: &str, spec: &Value) -> bool {
-    project.options.existing.jobs.contains(&object_name(&job_name(service, spec)))
-}
-
-/// The spec that releases without start order, networks and anchors gave this task, if the cluster has that Job.
-/// It is applied as it is: under a new name, a migration would run a second time.
-fn earlier_job(
-    project: &Project<'_>,
-    name: &str,
-    count: Option<u32>,
-    notes: &Map<String, Value>,
-    pod: &Value,
-) -> Option<Value> {
-    let mut spec = pod.clone();
-    let mounts = pod["containers"][0]["volumeMounts"].as_array()?;
-    spec["volumes"].as_array_mut()?.retain(|volume| mounts.iter().any(|mount| mount["name"] == volume["name"]));
-    spec["restartPolicy"] = json!("OnFailure");
-    let template = json!({"metadata": {"labels": project.selector(name), "annotations": notes}, "spec": spec});
-    let job = json!({"completions": count, "parallelism": count, "template": template});
-    has_job(project, name, &job).then_some(job)
 }
 
 fn kind(project: &Project<'_>, name: &str, mode: &Node<'_>) -> Result<&'static str, Error> {
@@ -313,7 +308,7 @@ fn pod(service: &Node<'_>, reads_gateway: bool) -> Result<Value, Error> {
 
 /// A companion's counts too: the first Pod of a group must not choose a node that the others cannot run on.
 fn architecture(project: &Project<'_>, plan: &Plan, name: &str) -> Option<String> {
-    let chosen = &project.choices.architectures;
+    let chosen = &project.options.architectures;
     let of_companion = || plan.layout.companions(name)?.iter().find_map(|other| chosen.get(other));
     chosen.get(&object_name(name)).or_else(of_companion).cloned()
 }

@@ -20,10 +20,10 @@ fn built(text: &str, registry: &str, images: &[(&str, &str)]) -> Result<Conversi
     };
     let options = Options {
         registry: Some(registry.to_owned()),
-        images: images.iter().map(|(name, image)| ((*name).to_owned(), (*image).to_owned())).collect(),
+        built_images: images.iter().map(|(name, image)| ((*name).to_owned(), (*image).to_owned())).collect(),
         ..Options::default()
     };
-    convert_with(&input, &Memory(&[("./api/compose.yaml", "services: {api: {build: {no_cache: true}}}")]), &options)
+    convert(&input, &Memory(&[("./api/compose.yaml", "services: {api: {build: {no_cache: true}}}")]), &options)
 }
 
 #[test]
@@ -41,9 +41,9 @@ fn the_first_conversion_lists_builds_and_the_second_uses_them() {
     assert_eq!(builds, [Build { no_cache: true, ..build("api", "./api") }, web]);
 
     let second = built(PROJECT, "r.test/team/", &[("api", "a:1"), ("web", "w:1")]).unwrap();
-    assert_eq!((second.builds.len(), second.converted.warned()), (0, vec![]));
+    assert_eq!((second.builds.len(), second.warned()), (0, vec![]));
     for name in ["web", "worker"] {
-        let container = &second.converted.find("Deployment", name)["spec"]["template"]["spec"]["containers"][0];
+        let container = &second.find("Deployment", name)["spec"]["template"]["spec"]["containers"][0];
         assert_eq!([&container["image"], &container["imagePullPolicy"]], ["w:1", "IfNotPresent"]);
     }
 }
@@ -60,7 +60,6 @@ fn what_would_build_or_publish_something_else_is_an_error() {
         ("build: .", "team", "--registry: expected a host"),
         ("build: .", "https://r.test", "--registry: expected a host"),
         ("build: {dockerfile: a, dockerfile_inline: b}", "r.test", "services.web.build: set dockerfile or"),
-        ("build: {additional_contexts: [a=b]}", "r.test", "services.web.build.additional_contexts: the build"),
     ] {
         let error = built(&web(keys), registry, &[]).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{keys}: {error}");
@@ -68,12 +67,12 @@ fn what_would_build_or_publish_something_else_is_an_error() {
 }
 
 /// For a cluster that has these claims.
-fn chosen(text: &str, files: &[(&str, &str)], claims: &[Value], choices: &Choices) -> Result<Conversion, Error> {
+fn chosen(text: &str, files: &[(&str, &str)], claims: &[Value], options: &Options) -> Result<Conversion, Error> {
     let sources = vec![("compose.yaml".to_owned(), text.to_owned())];
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
     let waived = text.ends_with("# waived").then(|| "source-mounts".to_owned()).into_iter().collect();
-    let options = Options { existing: Existing::of(claims, &[], &[]), waived, ..Options::default() };
-    convert_with_choices(&input, &Memory(files), &options, &Images::default(), choices)
+    let options = Options { existing: Existing::of(claims, &[], &[]), waived, ..options.clone() };
+    convert(&input, &Memory(files), &options)
 }
 
 #[test]
@@ -82,9 +81,9 @@ fn a_service_with_an_image_is_shipped_only_by_choice() {
     for (builds, count, expected) in
         [(None, 1, ["i", "Always"]), (Some("db".to_owned()), 2, ["localhost/barque-build/shop/db", "IfNotPresent"])]
     {
-        let choices = Choices { ships: true, builds: builds.into_iter().collect(), ..Choices::default() };
-        let conversion = chosen(text, &[], &[], &choices).unwrap();
-        let container = conversion.converted.container();
+        let options = Options { ships: true, builds: builds.into_iter().collect(), ..Options::default() };
+        let conversion = chosen(text, &[], &[], &options).unwrap();
+        let container = conversion.container();
         assert_eq!(conversion.builds.len(), count);
         assert_eq!([&container["image"], &container["imagePullPolicy"]], expected);
     }
@@ -93,8 +92,8 @@ fn a_service_with_an_image_is_shipped_only_by_choice() {
 #[test]
 fn a_new_pin_makes_a_new_job() {
     let [first, second] = ["i:1@a", "i:1@b"].map(|pin| {
-        let choices = Choices { images: [("web".to_owned(), pin.to_owned())].into(), ..Choices::default() };
-        let objects = chosen(&web("deploy: {mode: replicated-job}"), &[], &[], &choices).unwrap().converted.objects;
+        let options = Options { chosen_images: [("web".to_owned(), pin.to_owned())].into(), ..Options::default() };
+        let objects = chosen(&web("deploy: {mode: replicated-job}"), &[], &[], &options).unwrap().objects;
         objects.iter().find(|it| it["kind"] == "Job").unwrap()["metadata"]["name"].clone()
     });
     assert_ne!(first, second);
@@ -102,11 +101,11 @@ fn a_new_pin_makes_a_new_job() {
 
 #[test]
 fn sources_and_configuration_need_no_claim_but_data_is_refused() {
-    let choices = Choices { ships: true, adapts_bind_mounts: true, ..Choices::default() };
+    let options = Options { ships: true, adapts_bind_mounts: true, ..Options::default() };
     let volume = |mount: &str, file: &str, claims: &[Value]| {
         let text = format!("services: {{web: {{build: app, volumes: ['{mount}']}}}} # waived");
         let files = [("./app/Dockerfile", "FROM a\nCOPY . /code"), (file, "x")];
-        chosen(&text, &files, claims, &choices).map(|it| it.converted.template()["spec"]["volumes"][0].clone())
+        chosen(&text, &files, claims, &options).map(|it| it.template()["spec"]["volumes"][0].clone())
     };
     assert_eq!(volume("./app:/code", "./app/main.py", &[]), Ok(Value::Null));
     assert_eq!(volume("./app/src:/code/src", "./app/src/main.py", &[]), Ok(Value::Null));
@@ -126,10 +125,10 @@ fn sources_and_configuration_need_no_claim_but_data_is_refused() {
 
 #[test]
 fn the_mount_of_a_whole_context_is_left_out_only_on_request() {
-    let choices = Choices { ships: true, adapts_bind_mounts: true, ..Choices::default() };
+    let options = Options { ships: true, adapts_bind_mounts: true, ..Options::default() };
     let files = [("./app/Dockerfile", "FROM a\nCOPY . /code"), ("./app/src/main.py", "x")];
     let convert = |mount: &str| {
-        chosen(&format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}"), &files, &[], &choices)
+        chosen(&format!("services: {{web: {{build: app, volumes: ['{mount}']}}}}"), &files, &[], &options)
     };
     assert!(convert("./app:/code").unwrap_err().message.contains("--waive source-mounts"));
     assert!(convert("./app/src:/code/src").is_ok());

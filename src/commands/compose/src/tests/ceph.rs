@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use super::Memory;
-use crate::{Choices, Classes, Converted, Error, Existing, Images, Input, Options, convert_with_choices};
+use crate::{Classes, Conversion, Error, Existing, Input, Options, convert};
 
 const ON_CEPH: &str = "{x-storage-class: ceph, x-size: 10g}";
 
 /// The volumes `v` and `w` have this definition, and claims of the class `present`.
-fn project(services: &str, volume: &str, present: Option<&str>, default: &str) -> Result<Converted, Error> {
+fn project(services: &str, volume: &str, present: Option<&str>, default: &str) -> Result<Conversion, Error> {
     let provisioners = [("ceph", barque_api::rbd::PROVISIONER), ("node-local", barque_api::node_volumes::PROVISIONER)];
     let classes = provisioners.map(|(name, provisioner)| {
         let annotations = json!({"storageclass.kubernetes.io/is-default-class": (name == default).to_string()});
@@ -17,11 +17,11 @@ fn project(services: &str, volume: &str, present: Option<&str>, default: &str) -
     let spec = |class: &str| json!({"storageClassName": class, "resources": {"requests": {"storage": "200Mi"}}});
     let claim = |name: &str| present.map(|it| json!({"metadata": {"name": name}, "spec": spec(it)}));
     let claims: Vec<Value> = ["v", "w"].into_iter().filter_map(claim).collect();
-    let options = Options { existing: Existing::of(&claims, &[], &classes), ..Options::default() };
-    let choices = Choices { classes: Classes::of(&claims, &classes), ..Choices::default() };
+    let (existing, classes) = (Existing::of(&claims, &[], &classes), Classes::of(&claims, &classes));
+    let options = Options { existing, classes, ..Options::default() };
     let text = format!("{{name: shop, services: {{{services}}}, volumes: {{v: {volume}, w: {volume}}}}}");
     let input = Input { sources: vec![("compose.yaml".to_owned(), text)], ..Input::default() };
-    Ok(convert_with_choices(&input, &Memory(&[]), &options, &Images::default(), &choices)?.converted)
+    convert(&input, &Memory(&[]), &options)
 }
 
 #[test]

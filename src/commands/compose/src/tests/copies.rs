@@ -4,25 +4,22 @@ use serde_json::{Value, json};
 
 use super::Memory;
 use crate::pins::anchor_name;
-use crate::{COPIED, Choices, Classes, Converted, Error, Existing, Input, Options, Origin, Volumes};
+use crate::{COPIED, Classes, Conversion, Error, Existing, Input, Options, Origin, Volumes};
 
 /// The claim of `./data`.
 const DATA: &str = "data-3a6eb0790f";
 const WRITER_AND_READER: &str = "a: {image: i, volumes: ['./data:/a']}, web: {image: i, volumes: ['./data:/b:ro']}";
 
-fn convert(services: &str, claims: &[Value], waived: &[&str], moves_in: bool) -> Result<(Converted, Volumes), Error> {
+fn convert(services: &str, claims: &[Value], waived: &[&str], moves_in: bool) -> Result<(Conversion, Volumes), Error> {
     let volumes = "{v: {x-size: 2g}, w: {name: own}, x: {external: true}}";
     let text = format!("{{services: {{{services}}}, volumes: {volumes}}}");
     let sources = vec![("compose.yaml".to_owned(), text)];
     let input = Input { sources, directory_name: "My.Shop".to_owned(), ..Input::default() };
     let files = Memory(&[("./data/rows", "1"), ("./data/sub/rows", "2")]);
     let waived = waived.iter().map(|key| (*key).to_owned()).collect();
-    let options = Options { existing: Existing::of(claims, &[], &[]), waived, ..Options::default() };
-    let classes = Classes::of(claims, &[]);
-    let choices = Choices { copies_directories: true, moves_in, classes, ..Choices::default() };
-    let images = crate::Images::default();
-    let converted = crate::convert_with_choices(&input, &files, &options, &images, &choices)?.converted;
-    Ok((converted, crate::volumes(&input, &files, &options, &images, &choices)?))
+    let (existing, classes) = (Existing::of(claims, &[], &[]), Classes::of(claims, &[]));
+    let options = Options { existing, classes, waived, copies_directories: true, moves_in, ..Options::default() };
+    Ok((crate::convert(&input, &files, &options)?, crate::volumes(&input, &files, &options)?))
 }
 
 fn copied(name: &str) -> Value {

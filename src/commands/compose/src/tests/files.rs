@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn env(converted: &Converted, service: &str) -> String {
+fn env(converted: &Conversion, service: &str) -> String {
     let env = &converted.find("Deployment", service)["spec"]["template"]["spec"]["containers"][0]["env"];
     let pair = |item: &Value| format!("{}={}", item["name"].as_str().unwrap(), converted.value_of(item));
     let mut pairs: Vec<String> = env.as_array().into_iter().flatten().map(pair).collect();

@@ -20,11 +20,11 @@ impl Cluster {
     }
 
     /// A node describes each image as `declared`; `null` if it cannot.
-    fn apply(&mut self, text: &str, declared: &Value) -> Converted {
+    fn apply(&mut self, text: &str, declared: &Value) -> Conversion {
         self.try_apply(text, declared).unwrap()
     }
 
-    fn try_apply(&mut self, text: &str, declared: &Value) -> Result<Converted, Error> {
+    fn try_apply(&mut self, text: &str, declared: &Value) -> Result<Conversion, Error> {
         let sources = vec![("compose.yaml".to_owned(), text.to_owned())];
         let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
         let (files, claims) = (Memory(&[(".env", "PW=hunter2")]), self.all(&["PersistentVolumeClaim"]));
@@ -32,14 +32,14 @@ impl Cluster {
         let existing = Existing::of(&claims, &self.pods, &[]);
         let options = Options { existing, waived: self.waived.clone(), ..Options::default() };
         self.inspected.clear();
-        for inspection in images.inspections(&convert_with(&input, &files, &options).unwrap()) {
+        for inspection in images.inspections(&convert(&input, &files, &options).unwrap()) {
             match serde_json::from_value::<Option<Image>>(declared.clone()).unwrap() {
                 Some(image) => images.learn(&inspection, image),
                 None => images.learn_unreadable(&inspection),
             }
             self.inspected.push(inspection.pod);
         }
-        let converted = convert_with_images(&input, &files, &options, &images)?.converted;
+        let converted = convert(&input, &files, &Options { images, ..options })?;
         self.objects = [claims, converted.objects.clone()].concat();
         Ok(converted)
     }
@@ -66,7 +66,7 @@ fn database() -> Value {
     json!({"volumes": ["/data/", "/tmp"]})
 }
 
-fn mounts(converted: &Converted) -> Vec<&str> {
+fn mounts(converted: &Conversion) -> Vec<&str> {
     let mounts = converted.container()["volumeMounts"].as_array().into_iter().flatten();
     mounts.map(|mount| mount["mountPath"].as_str().unwrap()).collect()
 }

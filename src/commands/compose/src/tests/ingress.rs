@@ -10,7 +10,7 @@ fn labelled(labels: &[&str]) -> String {
     web(&format!("expose: [80], labels: {}", json!(labels)))
 }
 
-fn annotation<'c>(converted: &'c Converted, ingress: &str, key: &str) -> &'c Value {
+fn annotation<'c>(converted: &'c Conversion, ingress: &str, key: &str) -> &'c Value {
     let key = format!("traefik.ingress.kubernetes.io/router.{key}");
     &converted.find("Ingress", ingress)["metadata"]["annotations"][key]
 }
@@ -91,7 +91,7 @@ fn a_guard_is_dropped_only_with_a_waiver() {
         let sources = vec![("compose.yaml".to_owned(), text)];
         let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
         let options = Options { waived: vec![key.to_owned()], ..Options::default() };
-        let converted = convert_with(&input, &Memory(&[]), &options).unwrap().converted;
+        let converted = convert(&input, &Memory(&[]), &options).unwrap();
         assert!(converted.objects.iter().any(|object| object["kind"] == "Ingress"), "{key}");
         assert!(converted.warnings.iter().any(|warning| warning.key == error.location), "{key}");
     }

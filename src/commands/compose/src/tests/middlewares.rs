@@ -15,15 +15,14 @@ fn routed(all: &[&str]) -> Value {
     json!({"image": "i", "expose": ["80"], "labels": labels(all)})
 }
 
-fn apply(services: &Value, waived: &[&str]) -> Result<Converted, Error> {
+fn apply(services: &Value, waived: &[&str]) -> Result<Conversion, Error> {
     let sources = vec![("compose.yaml".to_owned(), json!({"services": services}).to_string())];
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
-    let options = Options { waived: waived.iter().map(|key| (*key).to_owned()).collect(), ..Options::default() };
-    let choices = Choices { serves_middlewares: true, ..Choices::default() };
-    Ok(convert_with_choices(&input, &Memory(&[]), &options, &Images::default(), &choices)?.converted)
+    let waived = waived.iter().map(|key| (*key).to_owned()).collect();
+    convert(&input, &Memory(&[]), &Options { waived, serves_middlewares: true, ..Options::default() })
 }
 
-fn references(converted: &Converted) -> &Value {
+fn references(converted: &Conversion) -> &Value {
     &converted.find("Ingress", "web-r")["metadata"]["annotations"]["traefik.ingress.kubernetes.io/router.middlewares"]
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 const DOTENV: [(&str, &str); 1] = [(".env", "PW='hunter2 $(x)'\nLINE=KEY=hunter2\nPAIR=-a hunter2")];
 
-fn is_readable(converted: &Converted) -> bool {
+fn is_readable(converted: &Conversion) -> bool {
     assert!(!json!(converted.objects).to_string().contains(crate::private::MARK));
     converted.objects.iter().any(|object| object["kind"] != "Secret" && object.to_string().contains("hunter2"))
 }
@@ -52,14 +52,14 @@ fn a_changed_value_restarts_the_service() {
 #[test]
 fn a_job_that_has_run_with_its_password_in_plain_does_not_run_again() {
     let text = web("deploy: {mode: replicated-job}, environment: {PW: hunter2}");
-    let job = |converted: &Converted| converted.objects.iter().find(|it| it["kind"] == "Job").unwrap().clone();
+    let job = |converted: &Conversion| converted.objects.iter().find(|it| it["kind"] == "Job").unwrap().clone();
     let earlier = job(&run(&[&text], &[]).unwrap());
     let mut options = Options::default();
     options.existing.jobs.insert(earlier["metadata"]["name"].as_str().unwrap().to_owned());
     let with = |dotenv: &str| {
         let sources = vec![("compose.yaml".to_owned(), text.replace("hunter2", "$PW"))];
         let input = Input { sources, directory_name: "My_Shop".to_owned(), ..Input::default() };
-        convert_with(&input, &Memory(&[(".env", dotenv)]), &options).unwrap().converted
+        convert(&input, &Memory(&[(".env", dotenv)]), &options).unwrap()
     };
     let same = with("PW=hunter2");
     assert_eq!((job(&same), same.warned()), (earlier, vec!["services.web"]));

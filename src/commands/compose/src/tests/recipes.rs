@@ -3,7 +3,7 @@
 use super::*;
 
 /// The recipes of a project, and its conversion.
-fn read(text: &str, files: &[(&str, &str)], waived: &[&str]) -> (Vec<Recipe>, Converted) {
+fn read(text: &str, files: &[(&str, &str)], waived: &[&str]) -> (Vec<Recipe>, Conversion) {
     let input = Input {
         sources: vec![("compose.yaml".to_owned(), text.to_owned())],
         directory_name: "My_Shop".to_owned(),
@@ -12,9 +12,8 @@ fn read(text: &str, files: &[(&str, &str)], waived: &[&str]) -> (Vec<Recipe>, Co
     };
     let waived = waived.iter().map(|it| (*it).to_owned()).collect();
     let options = Options { registry: Some("r.test".to_owned()), waived, ..Options::default() };
-    let (choices, files) = (Choices { uses_recipes: true, ..Choices::default() }, Memory(files));
-    let conversion = convert_with_choices(&input, &files, &options, &Images::default(), &choices).unwrap();
-    (recipes(&input, &files, &options, &choices).unwrap(), conversion.converted)
+    let files = Memory(files);
+    (recipes(&input, &files, &options).unwrap(), convert(&input, &files, &options).unwrap())
 }
 
 #[test]
@@ -105,12 +104,11 @@ fn an_architecture_holds_for_a_service_and_the_pod_that_inspects_its_image() {
         directory_name: "shop".to_owned(),
         ..Input::default()
     };
-    let choices = Choices { architectures: [("a".to_owned(), "arm64".to_owned())].into(), ..Choices::default() };
-    let images = Images::default();
-    let conversion = convert_with_choices(&input, &Memory(&[]), &Options::default(), &images, &choices).unwrap();
+    let options = Options { architectures: [("a".to_owned(), "arm64".to_owned())].into(), ..Options::default() };
+    let conversion = convert(&input, &Memory(&[]), &options).unwrap();
     let selected = |spec: &Value| spec["nodeSelector"][ARCHITECTURE_LABEL].clone();
-    let workloads = conversion.converted.objects.iter().filter(|object| object["kind"] == "Deployment");
+    let workloads = conversion.objects.iter().filter(|object| object["kind"] == "Deployment");
     let found: Vec<Value> = workloads.map(|workload| selected(&workload["spec"]["template"]["spec"])).collect();
     assert_eq!(json!(found), json!(["arm64", null]));
-    assert_eq!(selected(&images.inspections(&conversion)[0].pod["spec"]), "arm64");
+    assert_eq!(selected(&options.images.inspections(&conversion)[0].pod["spec"]), "arm64");
 }

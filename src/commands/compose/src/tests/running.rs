@@ -6,14 +6,14 @@ fn with_waivers(text: &str, waived: &[&str]) -> Result<Conversion, Error> {
     let sources = vec![("compose.yaml".to_owned(), text.to_owned())];
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
     let options = Options { waived: waived.iter().map(|key| (*key).to_owned()).collect(), ..Options::default() };
-    convert_with(&input, &Memory(&[]), &options)
+    convert(&input, &Memory(&[]), &options)
 }
 
-fn converted(text: &str) -> Converted {
-    with_waivers(text, &[]).unwrap().converted
+fn converted(text: &str) -> Conversion {
+    with_waivers(text, &[]).unwrap()
 }
 
-fn has_policy(converted: &Converted) -> bool {
+fn has_policy(converted: &Conversion) -> bool {
     converted.objects.iter().any(|object| object["kind"] == "NetworkPolicy")
 }
 
@@ -40,7 +40,7 @@ fn dependencies_gate_a_pod_and_a_new_job_leaves_it_alone() {
     let job = &second.find("Job", workload.unwrap().strip_prefix("job/").unwrap())["spec"];
     assert_eq!(job["template"]["spec"]["restartPolicy"], "Never");
     assert_eq!(job["podFailurePolicy"]["rules"][1]["onExitCodes"]["values"], json!([137, 143, 255]));
-    let waived = with_waivers(text, &["depends_on"]).unwrap().converted;
+    let waived = with_waivers(text, &["depends_on"]).unwrap();
     assert!(waived.template()["spec"]["schedulingGates"].is_null());
 }
 
@@ -130,7 +130,7 @@ networks: {back: {internal: true}, proxy: {external: true}}";
     assert_eq!(project.template()["metadata"]["labels"]["barque.dev/confined"], "true");
     assert_eq!(project.warned(), ["services.db.ports[0]"]);
 
-    let waived = with_waivers(text, &["networks", "network_mode"]).unwrap().converted;
+    let waived = with_waivers(text, &["networks", "network_mode"]).unwrap();
     assert!(!has_policy(&waived) && waived.template()["metadata"]["labels"]["barque.dev/confined"].is_null());
     assert!(!has_policy(&converted(&web(""))));
 }
@@ -143,7 +143,7 @@ fn one_error_lists_what_must_be_waived() {
     let keys = ["services.web.network_mode", "services.web.runtime"];
     assert_eq!(waivers[..2], keys);
     assert_eq!(waivers[2].trim_matches('\''), keys.join(","));
-    let waived = with_waivers(&text, &["network_mode", "services.web.runtime"]).unwrap().converted;
+    let waived = with_waivers(&text, &["network_mode", "services.web.runtime"]).unwrap();
     assert_eq!(waived.warned(), ["network_mode", "runtime"]);
 }
 
@@ -167,7 +167,7 @@ networks: {back: {}}";
         let input = Input { sources: vec![("compose.yaml".to_owned(), text.to_owned())], ..Input::default() };
         let mut options = Options::default();
         options.existing.jobs.insert(existing.to_owned());
-        let converted = convert_with(&input, &Memory(&[("./a", "1\n"), ("./b", "2\n")]), &options).unwrap().converted;
+        let converted = convert(&input, &Memory(&[("./a", "1\n"), ("./b", "2\n")]), &options).unwrap();
         let workload = converted.find("Service", "migrate")["metadata"]["annotations"]["barque.dev/workload"].as_str();
         converted.find("Job", workload.unwrap().strip_prefix("job/").unwrap())["metadata"]["name"] == released
     };

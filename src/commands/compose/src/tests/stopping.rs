@@ -6,7 +6,7 @@ use super::*;
 
 const START_FIRST: &str = "update_config: {order: start-first}";
 
-fn converted(keys: &str) -> Converted {
+fn converted(keys: &str) -> Conversion {
     run(&[&format!("{}volumes: {{v: {{}}}}", web(keys))], &[]).unwrap()
 }
 
@@ -17,7 +17,7 @@ fn job(keys: &str, existing: &[&Value]) -> Value {
     let input = Input { sources, directory_name: "shop".to_owned(), ..Input::default() };
     let mut options = Options::default();
     options.existing.jobs.extend(existing.iter().map(|job| job["metadata"]["name"].as_str().unwrap().to_owned()));
-    let objects = convert_with(&input, &Memory(&[]), &options).unwrap().converted.objects;
+    let objects = convert(&input, &Memory(&[]), &options).unwrap().objects;
     objects.into_iter().find(|object| object["kind"] == "Job").unwrap()
 }
 

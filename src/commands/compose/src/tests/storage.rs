@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Memory;
 use crate::existing::{ADOPTED, SELECTED_NODE};
 use crate::pins::anchor_name;
-use crate::{Converted, Error, Existing, Input, Options, convert_with};
+use crate::{Conversion, Error, Existing, Input, Options, convert};
 
 /// The claim of `./data` in every release.
 const DATA: &str = "data-3a6eb0790f";
@@ -27,27 +27,27 @@ fn pod(service: &str, node: &str, phase: &str) -> Value {
 }
 
 /// Services by name and keys. `./data` holds a file, and the volumes `v`, `w` and `far` are defined.
-fn project(services: &[(&str, &str)], options: &Options) -> Result<Converted, Error> {
+fn project(services: &[(&str, &str)], options: &Options) -> Result<Conversion, Error> {
     let services: Vec<String> = services.iter().map(|(name, keys)| format!("{name}: {{image: i, {keys}}}")).collect();
     let volumes = "{v: {}, w: {}, far: {driver_opts: {type: nfs}}}";
     let text = format!("{{name: shop, services: {{{}}}, volumes: {volumes}}}", services.join(", "));
     let input = Input { sources: vec![("compose.yaml".to_owned(), text)], ..Input::default() };
     let files = Memory(&[("./data/rows", "1"), ("./blank/.gitkeep", "")]);
-    Ok(convert_with(&input, &files, options)?.converted)
+    convert(&input, &files, options)
 }
 
-fn template<'a>(converted: &'a Converted, service: &str) -> &'a Value {
+fn template<'a>(converted: &'a Conversion, service: &str) -> &'a Value {
     let mut workloads = converted.objects.iter().filter(|object| object["apiVersion"] == "apps/v1");
     &workloads.find(|object| object["metadata"]["name"] == service).unwrap()["spec"]["template"]
 }
 
-fn claims<'a>(converted: &'a Converted, service: &str) -> Vec<&'a str> {
+fn claims<'a>(converted: &'a Conversion, service: &str) -> Vec<&'a str> {
     let volumes = template(converted, service)["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).collect()
 }
 
 /// The node that is selected for each anchor of a service.
-fn pins<'a>(converted: &'a Converted, service: &str) -> Vec<Option<&'a str>> {
+fn pins<'a>(converted: &'a Conversion, service: &str) -> Vec<Option<&'a str>> {
     let anchors = claims(converted, service).into_iter().filter(|name| name.starts_with("pin-"));
     anchors
         .map(|name| converted.find("PersistentVolumeClaim", name)["metadata"]["annotations"][SELECTED_NODE].as_str())

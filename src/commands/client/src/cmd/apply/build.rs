@@ -330,8 +330,7 @@ mod tests {
 
     #[test]
     fn the_platform_of_the_nodes_is_passed_to_docker() {
-        let mut recipe = Recipe::default();
-        recipe.inferred_platform = Some("linux/arm64".to_owned());
+        let recipe = Recipe { inferred_platform: Some("linux/arm64".to_owned()), ..Recipe::default() };
         assert_eq!(line(&recipe, Builder::Classic), "build|--tag=new|--platform=linux/arm64|--|/shop/");
         assert_eq!(architecture(&recipe).as_deref(), Some("arm64"));
     }

@@ -58,19 +58,17 @@ impl State {
             ApplyError::Release(ReleaseError::Superseded { .. }) => Self::Superseded,
             ApplyError::Release(ReleaseError::Failed { .. }) if changed => Self::NotRolledBack,
             ApplyError::Hook(HookError::Unfinished { .. }) => Self::NotRolledBack,
-            ApplyError::Release(
-                ReleaseError::Failed { .. } | ReleaseError::Unsupported | ReleaseError::NoImage { .. },
-            )
+            ApplyError::Release(ReleaseError::Failed { .. } | ReleaseError::NoImage { .. })
             | ApplyError::Rejected { .. }
             | ApplyError::FirstJob { .. }
             | ApplyError::StoppedDependency { .. }
             | ApplyError::Hook(_)
             | ApplyError::Data(_)
-            | ApplyError::NoHooks
-            | ApplyError::Unsupported
-            | ApplyError::Call(CallError::Http { .. } | CallError::Refused { code: 400..500 | 503 | 507, .. }) => {
-                Self::NotApplied
-            }
+            | ApplyError::Call(
+                CallError::Http { .. }
+                | CallError::TooOld { .. }
+                | CallError::Refused { code: 400..500 | 503 | 507, .. },
+            ) => Self::NotApplied,
             _ => Self::Unknown,
         }
     }

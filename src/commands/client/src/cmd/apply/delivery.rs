@@ -11,7 +11,6 @@ use serde_json::Value;
 use super::containers;
 use super::error::ApplyError;
 use super::existing::{self, Live};
-use super::old_agents;
 use super::pins::{self, Pins};
 use super::project::Project;
 use super::shipping::Shipper;
@@ -26,7 +25,7 @@ pub struct DeliveryArgs {
     /// Send this image of the local Docker to the cluster, and use it wherever the files name it.
     #[arg(long, value_name = "IMAGE")]
     ship: Vec<Reference>,
-    /// Pin each tag to its present digest [default: only for a Compose project that is pinned, or if the cluster's settings say so].
+    /// Pin each tag to its present digest [default: for a Compose project, unless the cluster's settings say otherwise and it has no pins].
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pin_images: Option<bool>,
     /// Pin each tag to what its registry has now, even if the nodes have an image with that tag.
@@ -67,33 +66,24 @@ impl Delivery {
         command: &str,
     ) -> Result<(), ApplyError> {
         let args = &self.args;
-        let wants_pins = args.pin_images == Some(true) || args.pull;
-        let is_asked = wants_pins || !args.ship.is_empty();
+        let is_asked = args.pin_images == Some(true) || args.pull || !args.ship.is_empty();
         if args.pull && !args.pin_images.unwrap_or(project.is_some()) {
             return Err(ApplyError::PullWithoutPins);
         }
         if !is_asked && project.is_none() {
             return Ok(());
         }
-        let mut old = None;
         for cluster in clusters {
-            let found = defaults(&cluster.remote).await?;
-            if found.is_none() {
-                old = Some(cluster.remote.server().to_owned());
-            }
-            self.pins_by_default.push(found.is_some_and(|it| it.pin_compose_projects));
+            self.pins_by_default.push(defaults(&cluster.remote).await?.pin_compose_projects);
         }
         if let Some(project) = project.as_deref_mut() {
             for cluster in clusters {
-                project.choose_builds(cluster, objects, &args.ship, old.is_none()).await?;
+                project.choose_builds(cluster, objects, &args.ship).await?;
             }
         }
         let ships = !args.ship.is_empty() || project.as_deref().is_some_and(Project::ships);
-        match old {
-            Some(server) if ships => return Err(ApplyError::NoShipping { server }),
-            Some(server) if wants_pins => return Err(ApplyError::NoPins { server }),
-            None if clusters.is_empty() && (is_asked || ships) => return Err(ApplyError::NeedsCluster),
-            _ => {}
+        if clusters.is_empty() && (is_asked || ships) {
+            return Err(ApplyError::NeedsCluster);
         }
         let services = project.as_deref().map(Project::pulled).unwrap_or_default();
         for wanted in &args.ship {
@@ -160,17 +150,16 @@ impl Delivery {
         } else {
             warn_of_pulls(cluster, &services);
         }
-        project.replace_images(&services);
+        project.replace_images(&services, self.args.pull);
         let images = project.describe(&cluster.remote, images, &shipper.descriptions, dry_run).await?;
         let mut conversion = project.convert_for(Some(&cluster.remote), &images).await?;
-        for object in &mut conversion.converted.objects {
+        for object in &mut conversion.objects {
             // Without the cluster's setting, only the mark remembers the choice, so it is set even if no pin was found.
             let image = containers::first(object)["image"].as_str();
             if is_pinned && image.is_some_and(|image| image.contains('@') || !by_default) {
                 pins::mark(object);
             }
         }
-        old_agents::warn(cluster, project.namespace(), &conversion.converted.objects, &workloads).await?;
         Ok(Some(conversion))
     }
 

@@ -77,7 +77,7 @@ fn diff(prefix: &str, item: Item) -> String {
         ("unchanged", ..) => return String::new(),
         ("created", _, Some(after)) => (Value::Null, after),
         ("configured", Some(before), Some(after)) => (before, after),
-        // Masters without releases do not send `previous`.
+        // Without both versions, nothing can be compared.
         (result, ..) => return format!("{name} would be {result}\n"),
     };
     if is_secret(&after) {

@@ -49,10 +49,6 @@ pub enum ApplyError {
     Evicted { image: String },
     #[error("--ship {image}: no container in the files has this image")]
     Unnamed { image: String },
-    #[error("{server} cannot hold shipped images; upgrade all masters, or pass --registry to push what Compose builds")]
-    NoShipping { server: String },
-    #[error("{server} cannot pin images; upgrade all masters, or leave out --pin-images and --pull")]
-    NoPins { server: String },
     #[error("nothing was applied: cannot look up {image} in its registry, as --pull or its pull policy asks: {why}")]
     Unresolved { image: String, why: String },
     #[error("--pull needs --pin-images: without a pin, a new image under the same tag is not deployed")]
@@ -91,17 +87,8 @@ pub enum ApplyError {
     Release(#[from] ReleaseError),
     #[error(transparent)]
     Hook(#[from] HookError),
-    #[error("this cluster cannot record Helm's hooks; upgrade all of its masters, or use the command of their version")]
-    NoHooks,
     #[error("{rejected} of {total} objects rejected; nothing was changed")]
     Rejected { rejected: usize, total: usize },
-    #[error(
-        "this cluster has no atomic apply; upgrade it, or pipe the output of `-o yaml` to `{remedy}`",
-        remedy = Remedy::new("kubectl apply -f -", &[])
-    )]
-    Unsupported,
-    #[error("this cluster cannot start services in order; upgrade all of its masters, or pass --waive depends_on")]
-    NoStartOrder,
     #[error("the objects were applied, but no revision was recorded that could be waited for")]
     Unrecorded,
     #[error("no response: either all objects were applied or none; to finish, repeat with --idempotency-key {key}")]

@@ -30,7 +30,7 @@ pub struct Live {
 
 /// The project's namespace, and the query that selects its objects, for URLs.
 fn scope(conversion: &Conversion) -> (String, String) {
-    let namespace = url::form_urlencoded::byte_serialize(conversion.converted.namespace.as_bytes()).collect();
+    let namespace = url::form_urlencoded::byte_serialize(conversion.namespace.as_bytes()).collect();
     (namespace, format!("labelSelector=app.kubernetes.io%2Fpart-of%3D{}", conversion.project))
 }
 
@@ -54,7 +54,7 @@ pub async fn read_live(remote: &Remote, conversion: &Conversion) -> Result<Live,
         all("api", "persistentvolumeclaims"),
     )?;
     let found = [jobs, daemon_sets, deployments].concat();
-    let services = conversion.converted.objects.iter().filter_map(|it| containers::first(it)["name"].as_str());
+    let services = conversion.objects.iter().filter_map(|it| containers::first(it)["name"].as_str());
     let newest = services.filter_map(|name| {
         let own = found.iter().filter(|it| containers::first(it)["name"] == name);
         own.max_by_key(|&it| it["metadata"].text("creationTimestamp")).cloned()
@@ -137,10 +137,10 @@ pub async fn read_workloads(remote: &Remote, namespace: &str, objects: &[Value])
 pub async fn read(remote: &Remote, conversion: &Conversion) -> Result<(Existing, Classes, Vec<Value>), RemoteError> {
     let (namespace, of_project) = scope(conversion);
     let (mut existing, classes, claims) = read_data(remote, conversion, &namespace, &of_project).await?;
-    if conversion.converted.objects.iter().any(|object| object["kind"] == "Job") {
+    if conversion.objects.iter().any(|object| object["kind"] == "Job") {
         let jobs = match list(remote, &format!("/apis/batch/v1/namespaces/{namespace}/jobs?{of_project}")).await {
             Err(RemoteError::Refused { code: 403, message }) => {
-                errln!("Warning: cannot look for Jobs of an earlier release, which may run again: {message}");
+                errln!("Warning: cannot look for the project's Jobs, which may run again: {message}");
                 Vec::new()
             }
             jobs => jobs?,
@@ -199,7 +199,7 @@ async fn read_data(
     namespace: &str,
     of_project: &str,
 ) -> Result<(Existing, Classes, Vec<Value>), RemoteError> {
-    let objects = &conversion.converted.objects;
+    let objects = &conversion.objects;
     if !objects.iter().any(|object| holds_data(&object["spec"]["template"])) {
         return Ok((Existing::of(&[], &[], &[]), Classes::default(), Vec::new()));
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use barque_admin::call::CallError;
 use barque_admin::routes::releases::{Applied, RevisionId};
 use barque_api::Object;
-use barque_api::hooks::{self, Run, accompanies, entries, is_hook, name};
+use barque_api::hooks::{self, Run, entries, is_hook, name};
 use barque_api::manifest::{RUN_FIRST, runs_first};
 use barque_pipeline::pipeline::releases::references;
 use barque_process::err;
@@ -31,7 +31,7 @@ use crate::cmd::release::hooks::inputs::{self, Content, as_started, id};
 use crate::cmd::release::hooks::plan::{self, Operation, POLICY, State, WEIGHT, is_task, state};
 use crate::cmd::release::hooks::run::{Runner, stamped};
 use crate::cmd::release::hooks::stored::{self, Summary};
-use crate::cmd::release::hooks::{former, trial};
+use crate::cmd::release::hooks::{migrate, trial};
 use crate::cmd::release::prepull::plan::{is_login, stops_first};
 use crate::cmd::release::prepull::{self, Probes};
 use crate::cmd::release::{api, rollback, wait};
@@ -273,35 +273,6 @@ impl First<'_> {
         Request { dry_run: true, ..self.request }.send(self.cluster, &plan.manifests()).await
     }
 
-    /// The files with their [`former`] hooks converted, if they have any.
-    async fn with_former_hooks(&self, preview: &Applied) -> Result<Option<Manifests>, ApplyError> {
-        let is_pre_hook = |object: &Value| is_hook(object) && runs_first(object) && object["kind"] != "Pod";
-        let Some(recorded) = preview.release.as_ref().filter(|_| self.manifests.objects.iter().any(is_pre_hook)) else {
-            return Ok(None);
-        };
-        let head = RevisionId { revision: recorded.id.revision - u64::from(recorded.created), ..recorded.id.clone() };
-        let summary = Summary::read(&self.cluster.remote, &head).await?;
-        if summary.strict != Some(false) {
-            return Ok(None);
-        }
-        let mut manifests = self.manifests.clone();
-        for hook in &mut manifests.objects {
-            let title = name(hook);
-            if is_pre_hook(hook)
-                && self.manifests.objects.iter().filter(|it| name(it) == title).count() == 1
-                && summary.objects.iter().any(|member| member.display == title)
-                && self.client().live(hook).await?.is_some_and(|live| former::was_hook(&live))
-            {
-                former::convert(hook);
-                self.cluster.note(format!(
-                    "Note: as under 0.3.0, the hook {title} is skipped unless it has changed itself. \
-                     With releases.strict it follows Helm's phases."
-                ));
-            }
-        }
-        Ok((manifests.objects != self.manifests.objects).then_some(manifests))
-    }
-
     /// Adds the runs that are due, and returns the runner for those that come first.
     async fn decide(&self, plan: &mut Plan, preview: &Applied) -> Result<Runner<'_>, ApplyError> {
         let (members, namespace, mut runner) = (self.members().objects, self.namespace(), self.runner());
@@ -330,7 +301,11 @@ impl First<'_> {
         if plan.hooks.is_empty() {
             return self.validate(plan).await.map(|()| runner);
         }
-        let recorded = preview.release.as_ref().ok_or(ApplyError::NoHooks)?;
+        // The masters refuse an apply with hooks that they cannot record.
+        let recorded = preview.release.as_ref().ok_or_else(|| CallError::Malformed {
+            server: self.cluster.remote.server().to_owned(),
+            problem: "it names no revision".to_owned(),
+        })?;
         let (remote, head) = (&self.cluster.remote, RevisionId { revision: newest, ..recorded.id.clone() });
         let summary = Summary::read(remote, &head).await?;
         let mut known = Vec::new();
@@ -341,7 +316,7 @@ impl First<'_> {
                 let is_named = self.request.release(self.manifests).rsplit('/').next() == Some(head.name.as_str());
                 plan.hooks.iter().any(|hook| !known.contains(hook)) || (is_named && known.len() != plan.hooks.len())
             }
-            None => self.differ_from_members(&plan.hooks, &summary).await?,
+            None => migrate::differ_from_members(self.client(), &plan.hooks, &summary).await?,
         };
         // Helm or kubectl has installed it.
         let is_adopted = members.iter().zip(&preview.items).any(|(object, item)| {
@@ -449,22 +424,6 @@ impl First<'_> {
         Ok(())
     }
 
-    /// Whether the upgrade hooks are new to a revision that has no record of hooks. 0.3.0 applied them as members.
-    async fn differ_from_members(&self, hooks: &[Value], summary: &Summary) -> Result<bool, ApplyError> {
-        let client = self.client();
-        for hook in hooks.iter().filter(|hook| accompanies(hook, "upgrade")) {
-            if summary.objects.iter().all(|member| member.display != name(hook)) {
-                return Ok(true);
-            }
-            if let Some(live) = client.live(hook).await?
-                && (matches!(state(&live), State::Failed(_)) || client.differs(hook).await?)
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Dry runs of the hooks and Jobs that are due, except those whose kind is not served yet.
     async fn validate(&self, plan: &Plan) -> Result<(), ApplyError> {
         let (client, mut all, mut seen) = (self.client(), plan.members.clone(), BTreeSet::new());
@@ -500,9 +459,6 @@ impl First<'_> {
         if !plan.is_plain()
             && let Ok(preview) = self.preview(&mut plan).await?
         {
-            if let Some(manifests) = &self.with_former_hooks(&preview.body).await? {
-                return Box::pin(First { cluster: self.cluster, manifests, request: self.request }.checkable()).await;
-            }
             self.decide(&mut plan, &preview.body).await?;
         }
         Ok(plan)
@@ -578,9 +534,6 @@ impl First<'_> {
             Ok(reply) => reply.body,
             Err(refusal) => return Ok(Plan { refusal: Some(refusal), ..plan }),
         };
-        if let Some(manifests) = &self.with_former_hooks(&preview).await? {
-            return Box::pin(First { cluster: self.cluster, manifests, request: self.request }.run()).await;
-        }
         let (runner, members) = (self.decide(&mut plan, &preview).await?, self.members().objects);
         self.refuse_stopped(&plan, &members).await?;
         let pre: Vec<Run> = plan.runs.iter().filter(|run| run.phase.starts_with("pre-")).cloned().collect();

@@ -34,7 +34,7 @@ pub async fn warn_of_skipped(cluster: &Cluster, objects: &[Value]) {
 
 /// They need the cluster's option `ports.allAddresses`, and the user's right to external IPs.
 pub async fn can_publish(remote: &Remote, namespace: &str) -> Result<bool, ApplyError> {
-    if !defaults(remote).await?.is_some_and(|settings| settings.all_addresses) {
+    if !defaults(remote).await?.all_addresses {
         return Ok(false);
     }
     let resource = Right::ExternalIps.resource();

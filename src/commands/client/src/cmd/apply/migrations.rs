@@ -4,7 +4,7 @@
 //! its workload. A Job's name follows from its definition, so a completed one is never due.
 //!
 //! A Job that does not run first is created by the transaction, and the Pods that await it stay behind their
-//! scheduling gate. That is also all that kubectl and earlier clients do.
+//! scheduling gate. That is also all that kubectl does.
 
 #[cfg(test)]
 mod tests;

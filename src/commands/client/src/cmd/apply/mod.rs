@@ -19,7 +19,6 @@ mod migrations;
 mod move_in;
 mod neighbours;
 mod nodes;
-mod old_agents;
 mod orphans;
 mod pins;
 mod programs;
@@ -41,14 +40,14 @@ use barque_api::world::World;
 use barque_api::yaml::encode_yaml;
 use barque_process::{err, errln, out, outln};
 use clap::{Args, ValueEnum};
-
-use crate::cmd::output::Output;
-use crate::cmd::release::api::{self, seconds};
-use crate::cmd::release::cluster::Cluster;
 use error::{ApplyError, MoveError};
 use first::{First, Plan, changes_objects};
 use request::{Request, RequestArgs, Watch};
 use sources::{Manifests, SourceArgs, Sources};
+
+use crate::cmd::output::Output;
+use crate::cmd::release::api::{self, seconds};
+use crate::cmd::release::cluster::Cluster;
 
 /// A move decides these itself.
 const NOT_WITH_MOVE_IN: [&str; 7] =

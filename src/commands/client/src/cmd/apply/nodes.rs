@@ -46,7 +46,7 @@ impl Nodes {
     /// The list of images names the architectures to everyone who can deploy, and is far smaller than that of Nodes.
     pub async fn read(remote: &Remote, namespace: &str) -> Result<Self, RemoteError> {
         let mut nodes = Self::default();
-        match remote.call(ListImages::request(namespace.to_owned())).await {
+        match remote.call(ListImages { namespace: namespace.to_owned() }).await {
             Ok(reply) => {
                 let list = reply.body;
                 nodes.architectures = list.platforms.iter().filter_map(|platform| architecture(platform)).collect();
@@ -54,7 +54,7 @@ impl Nodes {
                     nodes.shipped.extend(architecture(&contents.platform).map(|own| (contents.name.to_string(), own)));
                 }
             }
-            Err(CallError::TooOld { .. } | CallError::Refused { code: 403 | 404, .. }) => {}
+            Err(CallError::Refused { code: 403, .. }) => {}
             Err(error) => return Err(error.into()),
         }
         if nodes.architectures.len() == 1 {

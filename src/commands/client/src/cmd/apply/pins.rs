@@ -85,8 +85,7 @@ fn decide(query: TagQuery, resolution: Resolution) -> Result<(Option<String>, Op
         Resolution::Unavailable(why) | Resolution::Unknown(why) | Resolution::Unpinnable(why) => {
             Ok((None, Some(format!("{image} is not pinned: {why}"))))
         }
-        // The nodes are simulated.
-        _ => Ok((None, None)),
+        Resolution::Simulated => Ok((None, None)),
     }
 }
 
@@ -97,8 +96,7 @@ mod tests {
     #[test]
     fn a_failed_lookup_keeps_the_pin_unless_the_newest_image_was_asked_for() {
         let digest = |source: TagSource, pinned: Option<&str>| {
-            let mut query = TagQuery::default();
-            (query.source, query.pinned) = (source, pinned.map(str::to_owned));
+            let query = TagQuery { source, pinned: pinned.map(str::to_owned), ..TagQuery::default() };
             decide(query, Resolution::Unavailable(String::new())).map(|(digest, _)| digest)
         };
         assert_eq!(digest(TagSource::IfNotPresent, Some("old")).unwrap().as_deref(), Some("old"));

@@ -12,14 +12,15 @@ use barque_admin::remote::{Remote, RemoteError};
 use barque_api::compose::Image;
 use barque_api::validation::Fields as _;
 use barque_compose::{
-    Choices, Conversion, Images, Input, OptionalBuild, Options, Recipe, Volumes, Warning, convert_with_choices,
-    inactive_services, optional_builds, recipes, volumes,
+    Conversion, Images, Input, OptionalBuild, Options, Recipe, Volumes, Warning, convert, inactive_services,
+    optional_builds, recipes, volumes,
 };
 use barque_images::Reference;
 use barque_images::shipped::Name;
 use barque_process::errln;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use made::{Made, SOURCES};
 use serde_json::{Value, json};
 
 use super::build::Settings;
@@ -37,7 +38,6 @@ use crate::cmd::files::{ProjectDirectory, label};
 use crate::cmd::image::local::has_docker;
 use crate::cmd::image::ship::defaults;
 use crate::cmd::release::cluster::Cluster;
-use made::{Made, SOURCES};
 
 /// How Compose files are converted.
 #[derive(Debug, Args)]
@@ -70,8 +70,8 @@ pub struct Project {
     pub origin: String,
     input: Input,
     directory: ProjectDirectory,
+    /// Without what a cluster holds of the project, which [`Self::convert_for`] adds.
     options: Options,
-    choices: Choices,
     optional: Vec<OptionalBuild>,
     no_build: bool,
     no_cache: bool,
@@ -114,27 +114,30 @@ impl Project {
             env_files: args.env_file.iter().map(|path| absolute(path)).collect::<Result<_, _>>()?,
             profiles: args.profile.clone(),
         };
-        let options = Options { waived: args.waive.clone(), registry: args.registry.clone(), ..Options::default() };
+        let mut options = Options {
+            waived: args.waive.clone(),
+            registry: args.registry.clone(),
+            ships: has_cluster || args.build,
+            adapts_bind_mounts: has_cluster,
+            copies_directories: has_cluster,
+            // For drafts. Each cluster is asked before it gets a conversion.
+            serves_middlewares: has_cluster,
+            ..Options::default()
+        };
         let optional = if args.registry.is_none() && !args.no_build {
             optional_builds(&input, &directory, &options)?
         } else {
             Vec::new()
         };
-        let mut choices = Choices::default();
-        (choices.ships, choices.adapts_bind_mounts) = (has_cluster || args.build, has_cluster);
-        (choices.uses_recipes, choices.copies_directories) = (true, has_cluster);
-        // For drafts. Each cluster is asked before it gets a conversion.
-        choices.serves_middlewares = has_cluster;
         if args.build {
-            choices.builds.extend(optional.iter().map(|it| it.service.clone()));
+            options.builds.extend(optional.iter().map(|it| it.service.clone()));
         }
-        let draft = convert_with_choices(&input, &directory, &options, &Images::default(), &choices)?;
+        let draft = convert(&input, &directory, &options)?;
         Ok(Some(Self {
             origin: label(first),
             input,
             directory,
             options,
-            choices,
             optional,
             no_build: args.no_build,
             no_cache: args.no_cache,
@@ -147,8 +150,8 @@ impl Project {
         }))
     }
 
-    fn converted(&self, options: &Options, images: &Images) -> Result<Conversion, barque_compose::Error> {
-        convert_with_choices(&self.input, &self.directory, options, images, &self.choices)
+    fn converted(&self, options: &Options) -> Result<Conversion, barque_compose::Error> {
+        convert(&self.input, &self.directory, options)
     }
 
     pub fn name(&self) -> &str {
@@ -156,7 +159,7 @@ impl Project {
     }
 
     pub fn namespace(&self) -> &str {
-        &self.draft.converted.namespace
+        &self.draft.namespace
     }
 
     pub fn ships(&self) -> bool {
@@ -165,17 +168,17 @@ impl Project {
 
     /// Makes a writable `./directory` with files an error again.
     pub fn refuse_copies(&mut self) {
-        self.choices.copies_directories = false;
+        self.options.copies_directories = false;
     }
 
     /// Makes the conversions expect the data in Docker, and returns the project's name there.
     pub fn move_in(&mut self) -> Result<String, ApplyError> {
-        self.choices.moves_in = true;
-        Ok(volumes(&self.input, &self.directory, &self.options, &Images::default(), &self.choices)?.docker_project)
+        self.options.moves_in = true;
+        Ok(volumes(&self.input, &self.directory, &self.options)?.docker_project)
     }
 
     pub fn moves_in(&self) -> bool {
-        self.choices.moves_in
+        self.options.moves_in
     }
 
     pub fn is_waived(&self, key: &str) -> bool {
@@ -200,17 +203,17 @@ impl Project {
             }
         }
         self.data.is_deployed = !workloads.is_empty();
-        Ok(self.convert_for(Some(remote), &images).await?.converted.objects)
+        Ok(self.convert_for(Some(remote), &images).await?.objects)
     }
 
     pub fn drafts(&self) -> &[Value] {
-        &self.draft.converted.objects
+        &self.draft.objects
     }
 
     /// Drafts of the workloads whose images are not built.
     pub fn pulled(&self) -> Vec<Value> {
         let is_pulled = |image: &str| self.draft.builds.iter().all(|build| build.repository != image);
-        let objects = self.draft.converted.objects.iter();
+        let objects = self.draft.objects.iter();
         objects.filter(|it| containers::first(it)["image"].as_str().is_some_and(is_pulled)).cloned().collect()
     }
 
@@ -219,14 +222,12 @@ impl Project {
     }
 
     /// As with Compose, a new service that has an `image` too is built if that cannot be had. It then stays built.
-    /// `objects` are those of the manifests, and `shipped` the images of `--ship`. Unless all clusters
-    /// `can_ship`, only what already runs a shipped image is chosen.
+    /// `objects` are those of the manifests, and `shipped` the images of `--ship`.
     pub async fn choose_builds(
         &mut self,
         cluster: &Cluster,
         objects: &[Value],
         shipped: &[Reference],
-        can_ship: bool,
     ) -> Result<(), ApplyError> {
         let pulled = self.pulled();
         let mut open = pulled.clone();
@@ -243,19 +244,19 @@ impl Project {
             let is_own = |it: &&Value| containers::first(it)["name"] == build.container;
             let Some(workload) = open.iter().find(is_own) else { continue };
             let running = live.iter().find(is_own).map(containers::first).and_then(containers::image);
-            if can_ship && build.is_preferred {
-                self.choices.builds.insert(build.service.clone());
+            if build.is_preferred {
+                self.options.builds.insert(build.service.clone());
             } else if running.as_ref().is_some_and(Name::is_claimed_by) {
                 let (service, image) = (&build.service, containers::first(workload).text("image"));
                 let why = "because it runs a shipped image";
                 cluster.note(format!("Note: {service} is built, {why}. To run {image} instead, pass --no-build."));
-                self.choices.builds.insert(build.service.clone());
-            } else if can_ship && build.has_context && !is_deployed(workload, &pulled, &live) {
+                self.options.builds.insert(build.service.clone());
+            } else if build.has_context && !is_deployed(workload, &pulled, &live) {
                 undecided.push((&build.service, workload));
             }
         }
         let workloads: Vec<Value> = undecided.iter().map(|&(_, workload)| workload.clone()).collect();
-        let lookup = Lookup { namespace: &self.draft.converted.namespace, objects, live: &live, pull: false };
+        let lookup = Lookup { namespace: &self.draft.namespace, objects, live: &live, pull: false };
         for ((_, full), query, resolution) in lookup.resolve(&cluster.remote, &workloads).await? {
             if let Resolution::Unavailable(why) = resolution
                 && has_docker().await
@@ -263,10 +264,10 @@ impl Project {
                 let note = format!("Note: {} is built, because the cluster cannot get it: {why}", query.image);
                 cluster.relay(note.replace(char::is_control, " "));
                 let users = undecided.iter().filter(|(_, it)| tag(containers::first(it)).as_ref() == Some(&full));
-                self.choices.builds.extend(users.map(|&(service, _)| service.clone()));
+                self.options.builds.extend(users.map(|&(service, _)| service.clone()));
             }
         }
-        self.draft = self.converted(&self.options, &Images::default())?;
+        self.draft = self.converted(&self.options)?;
         Ok(())
     }
 
@@ -275,7 +276,7 @@ impl Project {
         if self.draft.builds.is_empty() {
             return Ok(());
         }
-        let mut recipes = recipes(&self.input, &self.directory, &self.options, &self.choices)?;
+        let mut recipes = recipes(&self.input, &self.directory, &self.options)?;
         self.target(clusters, &mut recipes).await?;
         self.made = if self.no_build {
             made::find_all(&recipes, &self.directory, command).await?
@@ -283,7 +284,7 @@ impl Project {
             let settings = Settings { is_shipped: self.ships(), may_push: push, no_cache: self.no_cache };
             made::build_all(&recipes, &self.directory, settings, command).await?
         };
-        self.options.images =
+        self.options.built_images =
             self.made.iter().filter_map(|it| Some((it.service.clone(), it.pushed.clone()?))).collect();
         Ok(())
     }
@@ -296,7 +297,7 @@ impl Project {
             destinations.push(Destination { nodes, live });
         }
         let variable = std::env::var(DEFAULT_PLATFORM).ok();
-        let objects = &self.draft.converted.objects;
+        let objects = &self.draft.objects;
         let targets = Targets { recipes, objects, destinations: &destinations, variable: variable.as_deref() };
         let (mut inferred, mut restrictions) = (Vec::new(), vec![BTreeMap::new(); destinations.len()]);
         for recipe in targets.recipes {
@@ -320,32 +321,34 @@ impl Project {
 
     /// Decides the built services' images for one cluster, and ships those that are new.
     pub async fn ship(&mut self, cluster: &Cluster, shipper: &mut Shipper<'_>) -> Result<(), ApplyError> {
-        self.choices.architectures = self.restrictions.get(cluster.position.unwrap_or(0)).cloned().unwrap_or_default();
-        for (container, architecture) in &self.choices.architectures {
+        self.options.architectures = self.restrictions.get(cluster.position.unwrap_or(0)).cloned().unwrap_or_default();
+        for (container, architecture) in &self.options.architectures {
             shipper.note_restriction(container, architecture);
         }
         if self.made.is_empty() {
             return Ok(());
         }
-        let (namespace, workloads) = (&self.draft.converted.namespace, self.live(&cluster.remote).await?.workloads);
+        let (namespace, workloads) = (&self.draft.namespace, self.live(&cluster.remote).await?.workloads);
         let held = if self.ships() { shipper.held(namespace).await? } else { Vec::new() };
         self.sources.clear();
         for made in &self.made {
             let (image, sources) = made.deliver(shipper, namespace, &workloads, &held).await?;
-            self.options.images.insert(made.service.clone(), image);
+            self.options.built_images.insert(made.service.clone(), image);
             self.sources.extend(sources.map(|it| (made.container.clone(), it)));
         }
         Ok(())
     }
 
     /// Takes the images that were put into the workloads of [`Self::pulled`]. The conversion must know them, because
-    /// a Job's name follows from its image.
-    pub fn replace_images(&mut self, workloads: &[Value]) {
-        let changed = workloads.iter().filter(|it| !self.draft.converted.objects.contains(it)).map(containers::first);
-        self.choices.images = changed.map(|it| (it.text("name").to_owned(), it.text("image").to_owned())).collect();
+    /// a Job's name follows from its image. `pulls` is `--pull`.
+    pub fn replace_images(&mut self, workloads: &[Value], pulls: bool) {
+        self.options.pulls = pulls;
+        let changed = workloads.iter().filter(|it| !self.draft.objects.contains(it)).map(containers::first);
+        self.options.chosen_images =
+            changed.map(|it| (it.text("name").to_owned(), it.text("image").to_owned())).collect();
         for workload in workloads {
             let container = containers::first(workload).text("name").to_owned();
-            self.choices.architectures.extend(selected_architecture(workload).map(|own| (container, own.to_owned())));
+            self.options.architectures.extend(selected_architecture(workload).map(|own| (container, own.to_owned())));
         }
     }
 
@@ -358,7 +361,7 @@ impl Project {
         dry_run: bool,
     ) -> Result<Images, ApplyError> {
         let mut inspections = Vec::new();
-        for inspection in images.inspections(&self.converted(&self.options, &Images::default())?) {
+        for inspection in images.inspections(&self.converted(&self.options)?) {
             match shipped.get(&inspection.image) {
                 Some(image) if dry_run || !inspection.needs_node => images.learn(&inspection, image.clone()),
                 _ => inspections.push(inspection),
@@ -387,7 +390,7 @@ impl Project {
             Vec::new()
         });
         let exposing = if prunes { Vec::new() } else { existing::read_exposing(&cluster.remote, conversion).await? };
-        let (project, objects) = (conversion.project.as_str(), &mut conversion.converted.objects);
+        let (project, objects) = (conversion.project.as_str(), &mut conversion.objects);
         let own: Vec<Value> = live.iter().filter(|workload| is_service(workload, project)).cloned().collect();
         writers::record(objects, &own, &inactive);
         for service in writers::no_longer_sharing(objects, &own) {
@@ -419,46 +422,49 @@ impl Project {
 
     /// Converts it for a cluster, and prints the warnings that no earlier cluster had.
     pub async fn convert_for(&mut self, remote: Option<&Remote>, images: &Images) -> Result<Conversion, ApplyError> {
-        let mut options = self.options.clone();
+        let mut options = Options { images: images.clone(), ..self.options.clone() };
         if let Some(remote) = remote {
-            self.choices.publishes_at_loopback = super::loopback::can_publish(remote, self.namespace()).await?;
-            let draft = self.converted(&self.options, images)?;
-            (options.existing, self.choices.classes, self.data.claims) = existing::read(remote, &draft).await?;
+            options.publishes_at_loopback = super::loopback::can_publish(remote, self.namespace()).await?;
+            let draft = self.converted(&options)?;
+            (options.existing, options.classes, self.data.claims) = existing::read(remote, &draft).await?;
+            // For later drafts.
+            self.options.publishes_at_loopback = options.publishes_at_loopback;
+            self.options.classes = options.classes.clone();
         }
         // Only a claim that is known to be new is filled.
-        let (is_known, mut choices) = (options.existing.is_known, self.choices.clone());
-        choices.copies_directories &= is_known;
-        choices.serves_middlewares = match remote {
+        let is_known = options.existing.is_known;
+        options.copies_directories &= is_known;
+        options.serves_middlewares = match remote {
             Some(remote) if self.drafts().iter().any(|object| object["kind"] == "Middleware") => {
-                defaults(remote).await?.is_some_and(|settings| settings.serves_middlewares)
+                defaults(remote).await?.serves_middlewares
             }
             _ => false,
         };
         // A draft cannot tell which keys the project already runs with.
-        (choices.checks_keys, choices.records_keys) = (true, remote.is_some());
-        let mut conversion = convert_with_choices(&self.input, &self.directory, &options, images, &choices)?;
+        (options.checks_keys, options.records_keys) = (true, remote.is_some());
+        let mut conversion = self.converted(&options)?;
         let is_new = |object: &Value| data::is_claim(object) && self.data.stored(data::name(object)).is_none();
-        self.data.volumes = if is_known && (!self.data.is_deployed || conversion.converted.objects.iter().any(is_new)) {
-            volumes(&self.input, &self.directory, &options, images, &choices)?
+        self.data.volumes = if is_known && (!self.data.is_deployed || conversion.objects.iter().any(is_new)) {
+            volumes(&self.input, &self.directory, &options)?
         } else {
             Volumes::default()
         };
-        if choices.moves_in && !is_known {
+        if options.moves_in && !is_known {
             return Err(MoveError::Unlisted.into());
         }
-        for object in &mut conversion.converted.objects {
+        for object in &mut conversion.objects {
             if let Some(sources) = self.sources.get(containers::first(object).text("name")) {
                 object["metadata"]["annotations"][SOURCES] = json!(sources);
             }
         }
         if let Some(remote) = remote.filter(|_| self.input.namespace.is_none())
-            && existing::is_given(remote, &conversion.converted.namespace).await?
+            && existing::is_given(remote, &conversion.namespace).await?
         {
-            conversion.converted.objects.retain(|object| object["kind"] != "Namespace");
+            conversion.objects.retain(|object| object["kind"] != "Namespace");
         }
         if let Some(remote) = remote {
             let (services, is_team) = existing::read_namespace(remote, &conversion).await?;
-            let objects = &mut conversion.converted.objects;
+            let objects = &mut conversion.objects;
             if let Some((name, other)) = super::neighbours::taken_name(objects, &services) {
                 let message = format!("the project {other:?} has this name; rename it, or use another namespace");
                 return Err(barque_compose::Error { location: name.to_owned(), message }.into());
@@ -467,7 +473,7 @@ impl Project {
                 objects.extend(super::neighbours::openings(objects));
             }
         }
-        for warning in &conversion.converted.warnings {
+        for warning in &conversion.warnings {
             if self.warned.insert(warning.clone()) {
                 errln!("Warning: {warning}");
             }

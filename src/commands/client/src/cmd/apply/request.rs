@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::routes::releases::{Applied, Apply};
-use barque_api::legacy;
+use barque_api::manifest::RejectionDetails;
 use barque_process::errln;
 use clap::Args;
 use serde_json::{Value, json};
@@ -13,10 +13,7 @@ use super::error::ApplyError;
 use super::sources::Manifests;
 use crate::cmd::release::api::dns_label;
 use crate::cmd::release::cluster::Cluster;
-use crate::cmd::release::error::ReleaseError;
 
-/// The scheduling gate of Compose's `depends_on`. Masters without releases never open it.
-const START_ORDER_GATE: &str = "barque.dev/depends-on";
 const DEFAULT_TIMEOUT_SECONDS: u64 = 300;
 
 /// How the objects are applied.
@@ -85,7 +82,6 @@ impl Request<'_> {
             .unwrap_or(&manifests.stem)
     }
 
-    /// The parameters that masters without releases refuse.
     fn release_parameters(&self, manifests: &Manifests) -> Result<Vec<(&'static str, String)>, ApplyError> {
         let (args, watch) = (self.args, self.watch);
         // A file's name is too likely to be another application's too.
@@ -109,60 +105,15 @@ impl Request<'_> {
         Ok(parameters)
     }
 
-    /// Sends it. A cluster that has no releases gets a plain apply, unless the user relies on them.
+    /// Sends it as a revision of its release.
     pub async fn send(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Response, ApplyError> {
-        let response = self.send_once(cluster, manifests).await?;
-        match record_of_hooks(manifests).filter(|_| matches!(response, Err(CallError::TooOld { code: 400, .. }))) {
-            // Jobs that run first work without the record, which has no origin and so is left out here.
-            Some(record) if record["objects"] == json!([]) => self.send_once(cluster, &manifests.only(|_| true)).await,
-            Some(_) => Err(ApplyError::NoHooks),
-            None => Ok(response),
-        }
-    }
-
-    async fn send_once(&self, cluster: &Cluster, manifests: &Manifests) -> Result<Response, ApplyError> {
         let mut parameters = self.release_parameters(manifests)?;
         if let Some((Some(namespace), _)) = &self.args.release {
             parameters.push(("releaseNamespace", namespace.clone()));
         } else if self.args.release.is_none() && manifests.project.is_none() {
-            let response = self
-                .post(cluster, manifests, &[&parameters[..], &[("defaultName", "true".to_owned())]].concat())
-                .await?;
-            // Masters of 0.2.0 go by the name alone.
-            if !matches!(response, Err(CallError::TooOld { code: 400, .. })) {
-                return self.fall_back(cluster, manifests, response).await;
-            }
+            parameters.push(("defaultName", "true".to_owned()));
         }
-        let response = self.post(cluster, manifests, &parameters).await?;
-        self.fall_back(cluster, manifests, response).await
-    }
-
-    async fn fall_back(
-        &self,
-        cluster: &Cluster,
-        manifests: &Manifests,
-        response: Response,
-    ) -> Result<Response, ApplyError> {
-        if record_of_hooks(manifests).is_some() {
-            return Ok(response);
-        }
-        let is_old = matches!(response, Err(CallError::TooOld { code: 400, .. }));
-        let is_unwatched = matches!(&response, Err(CallError::Refused { code: 409, status, .. }) if legacy::releases::is_unwatched(status));
-        let is_required = self.args.release.is_some() || self.args.prune || self.watch.rollback || self.watch.wait;
-        if is_old && matches!(self.args.release, Some((Some(_), _))) {
-            return Err(ReleaseError::TooOld.into());
-        }
-        if is_old && is_required {
-            return Err(ReleaseError::Unsupported.into());
-        }
-        if is_required || !(is_old || is_unwatched) {
-            return Ok(response);
-        }
-        if manifests.objects.iter().any(waits_for_others) {
-            return Err(ApplyError::NoStartOrder);
-        }
-        cluster.note("Warning: this apply is not recorded and cannot be rolled back; upgrade all masters");
-        self.post(cluster, manifests, &[]).await
+        self.post(cluster, manifests, &parameters).await
     }
 
     /// Sends it, and reads the response.
@@ -226,11 +177,7 @@ pub fn read(response: Response, cluster: &Cluster, manifests: &Manifests) -> Res
 }
 
 fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> ApplyError {
-    let status = match &error {
-        CallError::Refused { status, .. } => status,
-        CallError::TooOld { .. } => return ApplyError::Unsupported,
-        _ => return error.into(),
-    };
+    let CallError::Refused { status, .. } = &error else { return error.into() };
     let origin = |field: &str| origins.get(field.strip_prefix("items[")?.strip_suffix(']')?.parse::<usize>().ok()?);
     let (mut rejected, mut to_prune) = (0, 0);
     for cause in status["details"]["causes"].as_array().into_iter().flatten() {
@@ -245,7 +192,7 @@ fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> Ap
             cluster.relay(format!("--prune: {message}"));
             continue;
         };
-        let details = legacy::releases::rejection(cause);
+        let details = RejectionDetails::of_cause(cause);
         if let Some(first) = details.duplicate_of.as_deref().and_then(origin) {
             cluster.note(format!("{file}: {}: already defined in {first}", details.name));
         } else if details.is_field_conflict {
@@ -259,11 +206,6 @@ fn report_failure(error: CallError, cluster: &Cluster, origins: &[String]) -> Ap
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
-}
-
-fn waits_for_others(object: &Value) -> bool {
-    let gates = object["spec"]["template"]["spec"]["schedulingGates"].as_array();
-    gates.is_some_and(|gates| gates.iter().any(|gate| gate["name"] == START_ORDER_GATE))
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl<'a> Shipper<'a> {
 
     /// The images of a namespace that a ready node holds.
     pub async fn held(&self, namespace: &str) -> Result<Vec<ShippedImage>, ApplyError> {
-        let list = self.cluster.remote.call(ListImages::request(namespace.to_owned())).await?.body;
+        let list = self.cluster.remote.call(ListImages { namespace: namespace.to_owned() }).await?.body;
         Ok(list.items.into_iter().filter(|it| it.is_uploaded && !it.nodes.is_empty()).collect())
     }
 
@@ -65,7 +65,7 @@ impl<'a> Shipper<'a> {
             if self.dry_run || names.len() < 2 {
                 continue;
             }
-            let list = self.cluster.remote.call(ListImages::request(namespace.clone())).await?.body;
+            let list = self.cluster.remote.call(ListImages { namespace: namespace.clone() }).await?.body;
             let kept: Vec<String> = list.items.iter().map(|it| it.image.contents.name.to_string()).collect();
             // Simulated nodes have no platform here, and take no image.
             if let Some(image) = names.iter().find(|&name| !list.platforms.is_empty() && !kept.contains(name)) {

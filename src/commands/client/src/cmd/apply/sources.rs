@@ -280,13 +280,13 @@ impl Sources {
                 project.guard_data(cluster, &mut conversion, &manifests.objects, self.prunes).await?;
             }
             if let Some(cluster) = cluster.filter(|_| !project.moves_in()) {
-                let (objects, command) = (&mut conversion.converted.objects, self.move_in_command(cluster));
+                let (objects, command) = (&mut conversion.objects, self.move_in_command(cluster));
                 let guard = Guard { is_waived: project.is_waived(WAIVER), dry_run, command: &command };
                 manifests.transfers = plain::prepare(project.subject(cluster, objects), guard).await?;
                 manifests.transfers.edit(objects, FINISHED, false);
             }
-            manifests.add(&project.origin, conversion.converted.objects);
-            manifests.namespace.get_or_insert(conversion.converted.namespace);
+            manifests.add(&project.origin, conversion.objects);
+            manifests.namespace.get_or_insert(conversion.namespace);
             manifests.project = Some(conversion.project);
             manifests.rollback = conversion.rollback;
         }

@@ -8,6 +8,7 @@ use barque_admin::remote::Remote;
 use barque_admin::routes::ResolveTag;
 use barque_api::names::image_tag;
 use barque_api::validation::Fields as _;
+use barque_compose::DEFERRED_PIN;
 use barque_images::Reference;
 use barque_images::shipped::Name;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -33,9 +34,19 @@ pub fn tag(container: &Value) -> Option<String> {
 
 /// The digest of a live container that is pinned for this tag.
 pub fn pin_of<'a>(container: &'a Value, tag: &str) -> Option<&'a str> {
-    let (name, digest) = container.text("image").split_once('@')?;
+    digest_for(container.text("image"), tag)
+}
+
+fn digest_for<'a>(image: &'a str, tag: &str) -> Option<&'a str> {
+    let (name, digest) = image.split_once('@')?;
     let full = name.parse::<Reference>().ok()?.to_string();
-    (full == tag && !image_tag(container.text("image")).is_empty()).then_some(digest)
+    (full == tag && !image_tag(image).is_empty()).then_some(digest)
+}
+
+/// The digest that a live workload is pinned to for this tag, or would be if that did not run it again.
+fn pin_of_workload<'a>(workload: &'a Value, tag: &str) -> Option<&'a str> {
+    let deferred = || digest_for(workload["metadata"]["annotations"].text(DEFERRED_PIN), tag);
+    containers::all(workload).find_map(|container| pin_of(container, tag)).or_else(deferred)
 }
 
 /// What a lookup depends on, beside the workloads.
@@ -57,11 +68,9 @@ impl Lookup<'_> {
         workloads: &[Value],
     ) -> Result<Vec<(Key, TagQuery, Resolution)>, CallError> {
         let calls = self.queries(workloads).into_iter().map(|(key, query)| async move {
-            let resolution = match remote.call(ResolveTag::request(key.0.clone(), query.clone())).await {
+            let resolution = match remote.call(ResolveTag { namespace: key.0.clone(), body: query.clone() }).await {
                 // The apply reports a lack of rights, object by object.
-                Err(error @ (CallError::TooOld { .. } | CallError::Refused { code: 403, .. })) => {
-                    Resolution::Unknown(error.to_string())
-                }
+                Err(error @ CallError::Refused { code: 403, .. }) => Resolution::Unknown(error.to_string()),
                 reply => reply?.body,
             };
             Ok::<_, CallError>((key, query, resolution))
@@ -104,7 +113,7 @@ impl Lookup<'_> {
     /// A Job may be left from another revision, so its pin counts last.
     fn pinned(&self, namespace: &str, tag: &str) -> Option<String> {
         let live = self.live.iter().filter(|it| namespace_of(it, self.namespace) == namespace);
-        let pins = live.filter_map(|it| Some((it, containers::all(it).find_map(|container| pin_of(container, tag))?)));
+        let pins = live.filter_map(|it| Some((it, pin_of_workload(it, tag)?)));
         pins.min_by_key(|(it, _)| containers::is_task(it)).map(|(_, digest)| digest.to_owned())
     }
 
@@ -153,5 +162,14 @@ mod tests {
             assert_eq!(found, [("a", TagSource::Always, true), ("b:1", source, false), ("c", TagSource::Never, false)]);
             assert!(queries.values().all(|it| it.pull_secrets == ["a"] && it.new_secrets == objects[1..2]));
         }
+    }
+
+    #[test]
+    fn a_deferred_pin_does_not_follow_its_tag_either() {
+        let (digest, workloads) = (format!("sha256:{}", "a".repeat(64)), [pod("a:1", ""), pod("a:2", "")]);
+        let mut live = workloads[0].clone();
+        live["metadata"] = json!({"annotations": {DEFERRED_PIN: format!("a:1@{digest}")}});
+        let queries = Lookup { namespace: "shop", objects: &[], live: &[live], pull: false }.queries(&workloads);
+        assert_eq!(queries.into_values().map(|query| query.pinned).collect::<Vec<_>>(), [Some(digest), None]);
     }
 }

@@ -11,8 +11,6 @@ use barque_process::run::RunError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    #[error("this cluster cannot hold shipped images; upgrade all of its masters, or use a registry")]
-    TooOld,
     #[error("`docker {step}` failed: {}", .error.message())]
     Docker { step: &'static str, error: RunError },
     #[error("`docker image inspect` printed an invalid description")]

@@ -17,13 +17,13 @@ use barque_images::Reference;
 use barque_images::shipped::Name;
 use barque_process::outln;
 use clap::{Args, Subcommand};
+use error::ImageError;
+use local::Local;
 
 use crate::cmd::output::{Output, bytes, table};
 use crate::cmd::release::api::dns_label;
 use crate::cmd::release::cluster::Cluster;
 use crate::cmd::remedy::quoted;
-use error::ImageError;
-use local::Local;
 
 /// Arguments of `barque image`.
 #[derive(Debug, Args)]
@@ -67,7 +67,6 @@ enum Action {
 pub async fn run(args: ImageArgs) -> Result<(), ImageError> {
     let cluster = Cluster::open(&args.remote)?;
     let remote = &cluster.remote;
-    ship::defaults(remote).await?.ok_or(ImageError::TooOld)?;
     match args.action {
         Action::Ship { image, namespace } => {
             let namespace = namespace.as_deref().unwrap_or(remote.namespace());
@@ -79,11 +78,11 @@ pub async fn run(args: ImageArgs) -> Result<(), ImageError> {
         }
         Action::List { namespace, all_namespaces, output } => {
             let namespace = if all_namespaces { "" } else { namespace.as_deref().unwrap_or(remote.namespace()) };
-            let reply = remote.call(ListImages::request(namespace.to_owned())).await?;
+            let reply = remote.call(ListImages { namespace: namespace.to_owned() }).await?;
             output.print(&reply.json, text(&reply.body, namespace));
         }
         Action::Remove { name } => {
-            if remote.call(DeleteImage::request(name.to_string(), false)).await?.body.items.is_empty() {
+            if remote.call(DeleteImage { image: name.to_string(), incomplete: false }).await?.body.items.is_empty() {
                 return Err(ImageError::NotFound(name));
             }
             outln!("{name} removed");

@@ -9,6 +9,7 @@ use barque_admin::images::{ImageDefaults, NewImage, ShippedImage, Upload};
 use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{BeginImage, CommitImage, DeleteImage, GetImageDefaults, ListImages, Raw, WriteImage};
+use barque_api::previous_release;
 use barque_images::shipped::{Blob, Contents, Digest, Name};
 use barque_model::backoff::Backoff;
 use barque_process::errors::chain;
@@ -33,13 +34,9 @@ const QUEUED_CHUNKS: usize = 4;
 const COMMIT_TIMEOUT: Duration = Duration::from_hours(1);
 const CLEANUP: Options<'static> = Options::new(Duration::from_secs(10), Duration::ZERO);
 
-/// `None` if the masters know nothing of shipped and pinned images. Every user may use this route, so a 403 is how
-/// they refuse an unknown URL.
-pub async fn defaults(remote: &Remote) -> Result<Option<ImageDefaults>, CallError> {
-    match remote.call(GetImageDefaults::request()).await {
-        Err(CallError::TooOld { .. } | CallError::Refused { code: 403 | 404, .. }) => Ok(None),
-        reply => Ok(Some(reply?.body)),
-    }
+/// The cluster's settings that commands follow. Every user may read them.
+pub async fn defaults(remote: &Remote) -> Result<ImageDefaults, CallError> {
+    Ok(remote.call(GetImageDefaults {}).await?.body)
 }
 
 /// Why an image is shipped.
@@ -53,7 +50,7 @@ pub enum Purpose {
 
 /// Returns once the image has all its copies. A dry run only finds its name, and has the cluster check it.
 pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, purpose: Purpose) -> Result<Name, ImageError> {
-    let list = cluster.remote.call(ListImages::request(namespace.to_owned())).await?.body;
+    let list = cluster.remote.call(ListImages { namespace: namespace.to_owned() }).await?.body;
     let local = &local.variant_for(&list.platforms).await;
     check_platform(local, &list.platforms)?;
     let dry_run = matches!(purpose, Purpose::Apply { dry_run: true });
@@ -63,7 +60,7 @@ pub async fn ship(cluster: &Cluster, local: &Local, namespace: &str, purpose: Pu
         cluster,
         local,
         purpose,
-        source: Source::new(local, list.accepts_compressed),
+        source: Source::new(local),
         // No node has checked the others.
         known: list.items.into_iter().filter(|item| item.is_uploaded).collect(),
         avoid: Vec::new(),
@@ -147,11 +144,9 @@ impl Shipment<'_> {
         self.cluster.relay(text.replace(char::is_control, " "));
     }
 
-    fn warn(&mut self, warnings: &[String]) {
+    fn warn<'w>(&mut self, warnings: impl IntoIterator<Item = &'w String>) {
         for warning in warnings {
-            let is_handled =
-                matches!(self.purpose, Purpose::Apply { .. }) && barque_api::legacy::is_about_architecture(warning);
-            if !is_handled && self.warned.insert(warning.clone()) {
+            if self.warned.insert(warning.clone()) {
                 self.note(&format!("Warning: {warning}"));
             }
         }
@@ -191,8 +186,13 @@ impl Shipment<'_> {
     async fn begin(&mut self, contents: &Contents, dry_run: bool) -> Result<Upload, ImageError> {
         let mut image = NewImage::new(contents.clone(), self.local.id.clone(), self.local.command.clone());
         image.avoid.clone_from(&self.avoid);
-        let upload = self.cluster.remote.call(BeginImage::request(dry_run, image)).await?.body;
-        self.warn(&upload.warnings);
+        let upload = self.cluster.remote.call(BeginImage { dry_run, body: image }).await?.body;
+        let is_about_architecture = |warning: &str| match &upload.architecture_warning {
+            Some(marked) => marked == warning,
+            None => previous_release::is_about_architecture(warning),
+        };
+        let selects_nodes = matches!(self.purpose, Purpose::Apply { .. });
+        self.warn(upload.warnings.iter().filter(|warning| !(selects_nodes && is_about_architecture(warning))));
         Ok(upload)
     }
 
@@ -200,7 +200,12 @@ impl Shipment<'_> {
         let outcome = self.deliver(contents).await;
         if outcome.is_err() {
             // If this fails too, the leader removes it later.
-            drop(self.cluster.remote.call_with(DeleteImage::request(contents.name.to_string(), true), CLEANUP).await);
+            drop(
+                self.cluster
+                    .remote
+                    .call_with(DeleteImage { image: contents.name.to_string(), incomplete: true }, CLEANUP)
+                    .await,
+            );
         }
         outcome
     }
@@ -282,14 +287,14 @@ impl Shipment<'_> {
                 continue;
             }
             let body = Raw(chunk.bytes.into());
-            let request = WriteImage::request(
-                name.to_string(),
-                node.to_owned(),
-                file.to_string(),
-                rest.start,
-                chunk.is_gzip,
+            let request = WriteImage {
+                image: name.to_string(),
+                node: node.to_owned(),
+                file: file.to_string(),
+                offset: rest.start,
+                gzip: chunk.is_gzip,
                 body,
-            );
+            };
             rest.start = self.cluster.remote.call(request).await?.body.offset;
             self.sent += length;
             self.progress.show(&format!("{} of {}", bytes(self.sent), bytes(self.sent + self.left)));
@@ -305,7 +310,8 @@ impl Shipment<'_> {
         self.progress.show(&format!("loading it on {node}"));
         let mut pace = Pace::quick();
         loop {
-            let state = self.cluster.remote.call(CommitImage::request(name.to_string(), node.to_owned())).await?.body;
+            let request = CommitImage { image: name.to_string(), node: node.to_owned() };
+            let state = self.cluster.remote.call(request).await?.body;
             self.warn(&state.warnings);
             if state.is_done {
                 return Ok(state.nodes);

@@ -21,8 +21,8 @@ pub struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub fn new(local: &'a Local, may_push: bool) -> Self {
-        Self { local, may_push, pushed: None, saved: None }
+    pub fn new(local: &'a Local) -> Self {
+        Self { local, may_push: true, pushed: None, saved: None }
     }
 
     /// The image as this Docker encodes it. The `known` layers, with these sizes, are not read.

@@ -62,7 +62,7 @@ pub async fn history_with(
     Err(ReleaseError::NoRelease { namespace: first.to_owned(), name: name.to_owned() })
 }
 
-/// Says that an apply begins now. Without one, as from an older master, it replaces whatever it finds.
+/// Says that an apply begins now. Without one, it replaces whatever it finds.
 pub async fn ticket(remote: &Remote) -> Option<String> {
     let request = ListRevisions { namespace: remote.namespace().to_owned(), name: TICKET_NAME.to_owned() };
     let reply = remote.call_with(request, FOR_TICKET).await.ok()?;

@@ -18,15 +18,11 @@ pub enum ReleaseError {
     Compose(#[from] barque_compose::Error),
     #[error("there is no Compose file in this directory or above it; name the release, as --help shows")]
     NoProject,
-    #[error("this cluster records no releases; upgrade all of its masters")]
-    Unsupported,
     #[error(
         "namespace {namespace} has no release {name} that you may read; pass -n, or see `{remedy}`",
         remedy = Remedy::new("barque history", &[])
     )]
     NoRelease { namespace: String, name: String },
-    #[error("this master is too old for this command; upgrade all masters")]
-    TooOld,
     #[error("the release has no workload {name}; it has: {known}")]
     NoWorkload { name: String, known: String },
     #[error("{0} logs could not be read")]

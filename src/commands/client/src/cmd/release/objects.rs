@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
-use barque_admin::routes::releases::status::{Deleted, WORKLOADS, reported};
-pub use barque_admin::routes::releases::status::{selects, title};
+use barque_admin::routes::releases::status::{WORKLOADS, reported, selects, title};
 use barque_admin::routes::releases::{GetRevision, Member, Revision, Workload};
 use clap::Args;
 use reqwest::Method;
@@ -38,7 +37,6 @@ pub struct Scope {
 pub struct Release {
     pub remote: Remote,
     pub head: Revision,
-    pub members: Vec<Member>,
 }
 
 /// A text in an object; empty if there is none.
@@ -87,10 +85,9 @@ impl Release {
         }
         let history = api::history(&remote, namespace, Some(name)).await?.body.items;
         let id = history.last().ok_or(ReleaseError::NothingToUndo)?.id.clone();
-        let mut head =
+        let head =
             remote.call(GetRevision { namespace: id.namespace, name: id.name, revision: id.revision }).await?.body;
-        let members = head.objects.take().ok_or(ReleaseError::TooOld)?;
-        Ok(Self { remote, head, members })
+        Ok(Self { remote, head })
     }
 
     /// What the masters say of a workload; nothing if it is no longer in the files.
@@ -98,30 +95,26 @@ impl Release {
         reported(&self.head.workloads, workload)
     }
 
-    /// Its objects of some resources.
-    pub async fn objects(&self, resources: &[&str]) -> Result<Vec<Result<Value, Deleted>>, ReleaseError> {
+    /// Those that have been deleted are left out.
+    async fn all_workloads(&self) -> Result<Vec<Value>, ReleaseError> {
         let mut found = Vec::new();
-        for member in self.members.iter().filter(|it| resources.contains(&&*it.storage)) {
+        for member in self.head.objects.iter().filter(|it| WORKLOADS.contains(&&*it.storage)) {
             let Member { storage, namespace, name } = member;
             let path = match storage.split_once('.') {
                 Some((plural, group)) => format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"),
                 None => format!("/api/v1/namespaces/{namespace}/{storage}/{name}"),
             };
-            found.push(match self.remote.json(Method::GET, &path, None).await {
-                Err(RemoteError::Refused { code: 404, .. }) => Err(member.into()),
-                object => Ok(object?),
-            });
+            match self.remote.json(Method::GET, &path, None).await {
+                Err(RemoteError::Refused { code: 404, .. }) => {}
+                object => found.push(object?),
+            }
         }
         Ok(found)
     }
 
-    pub async fn all_workloads(&self) -> Result<Vec<Result<Value, Deleted>>, ReleaseError> {
-        self.objects(&WORKLOADS).await
-    }
-
     /// All, or those with these names: `web`, `deployment/web`, or that of a Compose service.
     pub async fn workloads(&self, names: &[String]) -> Result<Vec<Value>, ReleaseError> {
-        let mut all: Vec<Value> = self.all_workloads().await?.into_iter().flatten().collect();
+        let mut all = self.all_workloads().await?;
         let is_called = |workload: &Value, name: &str| {
             let name = name.to_lowercase().replace('_', "-");
             let service = text(workload, "/spec/template/metadata/labels/app.kubernetes.io~1name");

@@ -3,6 +3,7 @@
 //! It has none of the labels by which Services and controllers select. It keeps `barque.dev/unique` and its
 //! claims, so the cluster itself keeps it from running beside a twin.
 
+use barque_admin::routes::releases::status::title;
 use barque_api::compose::{ONE_OFF, POPULATE_FROM};
 use barque_api::selector::LabelSelector;
 use barque_api::volume_dumps::RESTORE_COMMAND;
@@ -11,7 +12,7 @@ use barque_compose::CONFINED;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::objects::{list, text, title};
+use super::objects::{list, text};
 use super::streams::Streams;
 use crate::cmd::remedy::Remedy;
 

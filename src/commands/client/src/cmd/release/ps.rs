@@ -1,16 +1,13 @@
 //! `barque ps`. It prints the verdicts of `barque_api::routes::releases::status`, as the console does.
 
-use barque_admin::call::CallError;
-use barque_admin::remote::{Remote, RemoteError};
-use barque_admin::routes::releases::status::{Addresses, Live, ROUTES, Status, WorkloadStatus};
+use barque_admin::routes::releases::status::{Addresses, Status, WorkloadStatus};
 use barque_admin::routes::releases::{GetReleaseStatus, Phase, RevisionId};
 use barque_process::{errln, out};
 use clap::Args;
-use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::error::ReleaseError;
-use super::objects::{Release, Scope, list};
+use super::objects::{Release, Scope};
 use crate::cmd::output::{Output, table};
 use crate::cmd::remedy::relayed;
 
@@ -48,32 +45,9 @@ fn address_row(route: &Addresses) -> Value {
     json!({"name": route.title, "inside": joined(&route.inside), "outside": joined(outside)})
 }
 
-/// The first `limit` nodes, or all; none for a user who may not list them.
-async fn read_nodes(remote: &Remote, limit: Option<usize>) -> Result<Vec<Value>, RemoteError> {
-    let path = match limit {
-        Some(0) => return Ok(Vec::new()),
-        Some(limit) => format!("/api/v1/nodes?limit={limit}"),
-        None => "/api/v1/nodes".to_owned(),
-    };
-    match remote.json(Method::GET, &path, None).await {
-        Err(RemoteError::Refused { code: 403, .. }) => Ok(Vec::new()),
-        listed => Ok(list(&listed?, "/items").to_vec()),
-    }
-}
-
 async fn read_status(release: &Release) -> Result<Status, ReleaseError> {
-    let RevisionId { namespace, name, revision } = release.head.id.clone();
-    match release.remote.call(GetReleaseStatus::request(namespace, name)).await {
-        // Masters up to 0.5.0 lack the route, and so refuse its URL to all but administrators.
-        // If an object was refused instead, reading it fails with the same reason.
-        Err(CallError::TooOld { .. } | CallError::Refused { code: 403, .. }) => {}
-        reply => return Ok(reply?.body),
-    }
-    let workloads = release.all_workloads().await?;
-    let existing: Vec<Value> = workloads.iter().flatten().cloned().collect();
-    let live = Live::new(workloads, release.pods(&existing).await?, release.objects(&ROUTES).await?);
-    let nodes = read_nodes(&release.remote, live.node_limit()).await?;
-    Ok(live.status(revision, &release.members, &release.head.workloads, &nodes))
+    let RevisionId { namespace, name, .. } = release.head.id.clone();
+    Ok(release.remote.call(GetReleaseStatus { namespace, name }).await?.body)
 }
 
 fn columns(rows: &[Value], fields: &[&str]) -> String {

@@ -61,7 +61,7 @@ pub async fn run(args: RemoveArgs) -> Result<(), ReleaseError> {
         errln!("Release {namespace}/{name}: revision {revision} removes it. `{remedy}` brings it back.");
     }
     if let Some(recorded) = recorded {
-        report(&release.remote, &recorded.id, &ran).await?;
+        report(&release.remote, &recorded.id, &ran, None).await?;
         hooks.after(&recorded.id).await?;
     }
     swept?;

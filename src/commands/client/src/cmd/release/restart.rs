@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use barque_admin::call::CallError;
 use barque_admin::remote::RemoteError;
-use barque_admin::routes::releases::status::restart_obstacle;
+use barque_admin::routes::releases::status::{restart_obstacle, title};
 use barque_api::world::World;
 use barque_process::errors::chain;
 use barque_process::{errln, outln};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::api::{seconds, update};
 use super::error::ReleaseError;
-use super::objects::{Release, Scope, text, title};
+use super::objects::{Release, Scope, text};
 use super::poll::Poll;
 use crate::cmd::remedy::Remedy;
 

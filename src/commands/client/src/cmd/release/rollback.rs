@@ -49,7 +49,7 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     // The same command has left hooks unfinished.
     if let Some(head) = revisions.last().filter(|head| head.undoes.is_some() && !args.dry_run)
         && let summary = Summary::read(remote, &head.id).await?
-        && args.to.is_none_or(|to| summary.details().returns_to == Some(to))
+        && args.to.is_none_or(|to| summary.details.returns_to == Some(to))
         && summary.runs().iter().any(|run| run.phase == "post-rollback" && run.is_unfinished())
     {
         let hooks = Stored::open(remote, &head.id, "rollback", args.hooks).await?;
@@ -81,7 +81,7 @@ pub async fn run(args: ReleaseRollbackArgs) -> Result<(), ReleaseError> {
     let Some(recorded) = applied.release.filter(|_| !args.dry_run) else { return Ok(()) };
     let RevisionId { namespace, name, revision } = &recorded.id;
     cluster.note(format!("Release {namespace}/{name}: revision {revision} goes back to revision {to}."));
-    report(remote, &recorded.id, &ran).await?;
+    report(remote, &recorded.id, &ran, None).await?;
     finish(&cluster, &hooks, &recorded.id, args.wait).await
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
 use barque_admin::remote::{Remote, RemoteError};
+use barque_admin::routes::releases::status::title;
 use barque_api::compose::ONE_OFF;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
 use barque_api::world::World;
@@ -15,7 +16,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::api::{seconds, update};
-use super::objects::{Release, Scope, list, pod_path, text, title};
+use super::objects::{Release, Scope, list, pod_path, text};
 use super::one_off::{self, Overrides};
 use super::poll::Poll;
 use super::streams::{Exited, StreamArgs, StreamError, Streams};

@@ -152,10 +152,7 @@ impl Streams {
         if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status();
             let status: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
-            let mut message = status["message"].as_str().map_or(code.to_string(), str::to_owned);
-            if user.is_some() && code == http::StatusCode::BAD_REQUEST {
-                message.push_str(" (note that --user needs masters of 0.6.0 or later)");
-            }
+            let message = status["message"].as_str().map_or(code.to_string(), str::to_owned);
             return Err(StreamError::Refused(message));
         }
         self.copy(WebSocketStream::from_raw_socket(response.upgrade().await?, Role::Client, None).await).await

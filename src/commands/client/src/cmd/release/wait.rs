@@ -71,7 +71,7 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
         let lines = match cluster.remote.call_with(request, ONE_ROUND).await {
             Ok(reply) => {
                 let summary = Summary::deserialize(&reply.json).map_err(|error| cluster.remote.malformed(error))?;
-                let (revision, details) = (reply.body, summary.details());
+                let (revision, details) = (reply.body, summary.details);
                 if revision.phase != Phase::Progressing {
                     // Not relayed, which would rewrite the commands in a log.
                     for line in summary.output.iter().flat_map(FailureOutput::lines) {
@@ -101,7 +101,7 @@ async fn until_decided(cluster: &Cluster, id: &RevisionId) -> Result<(Revision, 
 
 /// Records for each healthy workload, once, whether it has no replicas. To a rollout, such a one is complete.
 async fn find_stopped(cluster: &Cluster, revision: &Revision, stopped: &mut BTreeMap<String, bool>) {
-    for member in revision.objects.iter().flatten() {
+    for member in &revision.objects {
         let Some(kind @ ("deployment" | "statefulset")) = member.storage.strip_suffix("s.apps") else { continue };
         let name = format!("{kind}.apps/{}", member.name);
         let is_healthy = revision.workloads.iter().any(|workload| workload.name == name && workload.state == "Healthy");

@@ -55,7 +55,7 @@ pub fn find(objects: &[Value], data: &Data, engine: &Engine) -> Result<BTreeMap<
 
 #[cfg(test)]
 mod tests {
-    use barque_compose::{Choices, Images, Input, Options, convert, volumes};
+    use barque_compose::{Input, Options, convert, volumes};
     use serde_json::json;
 
     use super::*;
@@ -67,9 +67,13 @@ mod tests {
         let input = Input { sources: vec![("compose.yaml".to_owned(), text.to_owned())], ..Input::default() };
         let empty = tempfile::tempdir().unwrap();
         let files = ProjectDirectory(empty.path().to_owned());
-        let volumes = volumes(&input, &files, &Options::default(), &Images::default(), &Choices::default()).unwrap();
+        let volumes = volumes(&input, &files, &Options::default()).unwrap();
         let engine = Engine { containers, volumes: ["shop_v".to_owned()].into(), ..Engine::default() };
-        let found = find(&convert(&input, &files).unwrap().objects, &Data { volumes, ..Data::default() }, &engine)?;
+        let found = find(
+            &convert(&input, &files, &Options::default()).unwrap().objects,
+            &Data { volumes, ..Data::default() },
+            &engine,
+        )?;
         Ok(found.values().map(describe).collect())
     }
 

@@ -4,7 +4,7 @@ use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::escape;
 use barque_admin::routes::releases::{Applied, Apply};
-use barque_api::legacy;
+use barque_api::upstream_wording;
 use barque_api::validation::Fields as _;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -78,7 +78,7 @@ impl Client<'_> {
         let (forced, is_job) = (Self { force: true, ..*self }, object["kind"] == "Job");
         match forced.apply(std::slice::from_ref(object), true).await {
             Err(CallError::Refused { code: 422, message, .. })
-                if !is_job || legacy::kubernetes::is_immutable(&message) =>
+                if !is_job || upstream_wording::is_immutable(&message) =>
             {
                 Ok(true)
             }

@@ -119,7 +119,7 @@ async fn members(remote: &Remote, id: &RevisionId) -> Result<BTreeSet<Key>, Hook
         return Ok(BTreeSet::new());
     }
     let objects = remote.call(GetRevision { namespace, name, revision }).await?.body.objects;
-    let members = objects.iter().flatten();
+    let members = objects.iter();
     Ok(members
         .map(|member| Key::new(member.storage.as_str(), member.namespace.as_str(), member.name.as_str()))
         .collect())

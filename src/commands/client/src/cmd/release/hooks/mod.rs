@@ -5,8 +5,8 @@
 pub mod client;
 pub mod early;
 pub mod error;
-pub mod former;
 pub mod inputs;
+pub mod migrate;
 mod output;
 pub mod plan;
 pub mod run;

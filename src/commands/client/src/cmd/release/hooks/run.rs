@@ -20,7 +20,7 @@ use super::client::Client;
 use super::error::HookError;
 use super::inputs::{self, Content, Inputs, as_started, id, namespace_of};
 use super::plan::{self, State, is_deleted, is_task, state};
-use super::{early, former, output, trial};
+use super::{early, output, trial};
 use crate::cmd::release::poll::Poll;
 use crate::cmd::remedy::Remedy;
 
@@ -71,23 +71,19 @@ pub fn stamped(release: &RevisionId, runs: &[Run], hooks: &[Value]) -> Vec<Value
     objects
 }
 
-/// Records outcomes with a revision.
-pub async fn report(remote: &Remote, id: &RevisionId, runs: &[Run]) -> Result<(), HookError> {
-    report_with(remote, id, runs, None).await.map(drop)
-}
-
-/// Returns whether the revision keeps the `output`. Masters up to 0.5.0 ignore it.
-async fn report_with(
+/// Records outcomes with a revision, and the `output` of a hook that has failed.
+pub async fn report(
     remote: &Remote,
     id: &RevisionId,
     runs: &[Run],
     output: Option<&FailureOutput>,
-) -> Result<bool, HookError> {
+) -> Result<(), HookError> {
     if runs.is_empty() {
-        return Ok(false);
+        return Ok(());
     }
     let (RevisionId { namespace, name, revision }, body) = (id.clone(), json!({"runs": runs, "output": output}));
-    Ok(remote.call(ReportHooks::request(namespace, name, revision, body)).await?.body["keepsOutput"] == true)
+    remote.call(ReportHooks { namespace, name, revision, body }).await?;
+    Ok(())
 }
 
 impl<'a> Runner<'a> {
@@ -138,7 +134,8 @@ impl<'a> Runner<'a> {
         }
         if let Some(id) = revision {
             let printed = if let Err(HookError::Stopped { output, .. }) = &result { output.as_deref() } else { None };
-            let is_kept = report_with(self.client.remote, id, runs, printed).await?;
+            report(self.client.remote, id, runs, printed).await?;
+            let is_kept = printed.is_some() && !runs.is_empty();
             if is_kept && let Err(HookError::Stopped { logs, .. }) = &mut result {
                 logs.get_or_insert(Remedy::new("barque history {} -n {} --logs", &[&id.name, &id.namespace]));
             }
@@ -301,9 +298,6 @@ impl<'a> Runner<'a> {
             || self.client.differs(&as_started(task, live, self.client.namespace)?).await?
         {
             return Ok(true);
-        }
-        if former::is_converted(task) {
-            return Ok(false);
         }
         let (then, copier) = (Inputs::of(live)?, Client { manager: COPIER, ..self.client });
         let named = inputs::named(task, self.client.namespace);

@@ -8,7 +8,6 @@ use barque_admin::routes::Route as _;
 use barque_admin::routes::releases::{GetHooks, GetRevision, Policy, RevisionId};
 use barque_api::failure_output::FailureOutput;
 use barque_api::hooks::{Hooks, Outcome, Run, accompanies};
-use barque_api::legacy;
 use barque_api::manifest::RevisionDetails;
 use barque_process::errln;
 use clap::ValueEnum;
@@ -26,14 +25,11 @@ pub struct Summary {
     /// `None` if it has no record of hooks.
     pub hooks: Option<Vec<Run>>,
     pub objects: Vec<Member>,
-    /// The cluster's `releases.strict`. Masters up to 0.4.0 do not say.
-    pub strict: Option<bool>,
     /// Of a failed revision, if this user may read the log.
     pub output: Option<FailureOutput>,
     field_manager: String,
     policy: Policy,
-    message: String,
-    details: Option<RevisionDetails>,
+    pub details: RevisionDetails,
     undoes: Option<u64>,
 }
 
@@ -53,10 +49,6 @@ impl Summary {
         Self::deserialize(&reply.json).map_err(|error| remote.malformed(error))
     }
 
-    pub fn details(&self) -> RevisionDetails {
-        self.details.clone().unwrap_or_else(|| legacy::releases::details(&self.message))
-    }
-
     pub fn runs(&self) -> &[Run] {
         self.hooks.as_deref().unwrap_or_default()
     }
@@ -64,12 +56,12 @@ impl Summary {
     /// False after a removal, or the rollback of an install. A release may consist of hooks alone.
     pub fn is_installed(&self) -> bool {
         self.objects.iter().any(|member| member.applied)
-            || (self.hooks.is_some() && self.undoes.is_none() && !self.details().is_removal)
+            || (self.hooks.is_some() && self.undoes.is_none() && !self.details.is_removal)
     }
 }
 
 fn route(id: &RevisionId) -> GetHooks {
-    GetHooks::request(id.namespace.clone(), id.name.clone(), id.revision)
+    GetHooks { namespace: id.namespace.clone(), name: id.name.clone(), revision: id.revision }
 }
 
 /// A revision's hooks, and whether this user applied them.
@@ -168,6 +160,6 @@ impl<'a> Stored<'a> {
         for run in &mut runs {
             run.outcome = Outcome::Skipped;
         }
-        report(self.remote, id, &runs).await
+        report(self.remote, id, &runs, None).await
     }
 }

@@ -3,7 +3,7 @@
 
 use barque_admin::call::CallError;
 use barque_api::hooks::entries;
-use barque_api::legacy;
+use barque_api::upstream_wording;
 use barque_api::validation::Fields as _;
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ pub async fn replaces(client: Client<'_>, hook: &Value, live: &Value, others: &[
         let may_delete = is_deleted(hook, BEFORE_CREATION);
         let must_delete = match forced.apply(&with(hook.clone()), true).await {
             Err(CallError::Refused { code: 422, message, .. })
-                if may_delete && legacy::kubernetes::forbids_update(&message) =>
+                if may_delete && upstream_wording::forbids_update(&message) =>
             {
                 true
             }

@@ -13,19 +13,19 @@ use std::time::Duration;
 use barque_admin::images::Resolution;
 use barque_admin::remote::{Remote, RemoteError};
 use barque_admin::routes::ResolveTag;
+use barque_admin::routes::releases::status::selects;
 use barque_admin::routes::releases::{Applied, Item};
 use barque_api::validation::Fields as _;
 use futures::StreamExt as _;
+use plan::{Place, Tie};
+use probe::{CONCURRENCY, Outcome, Report, SLOW};
 use reqwest::Method;
 use serde_json::Value;
 
 use super::cluster::Cluster;
 use super::error::ReleaseError;
-use super::objects::selects;
 use super::poll::Poll;
 use crate::cmd::remedy::quoted;
-use plan::{Place, Tie};
-use probe::{CONCURRENCY, Outcome, Report, SLOW};
 
 /// For a Pod to end, and its replacement to be scheduled.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -259,7 +259,7 @@ impl<'a> Update<'a> {
     /// Why neither a node nor the registry has a container's image, if the cluster knows that. Asking takes no Pod.
     async fn absence(&self, container: &Value) -> Option<String> {
         let namespace = self.workload["metadata"].text("namespace").to_owned();
-        let request = ResolveTag::request(namespace, plan::query(self.workload, container));
+        let request = ResolveTag { namespace, body: plan::query(self.workload, container) };
         // The cluster refuses to resolve what is no tag.
         let resolution = self.cluster.remote.call(request).await.ok()?.body;
         if let Resolution::Unavailable(why) = resolution { Some(why) } else { None }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use barque_admin::images::{TagQuery, TagSource};
+use barque_admin::routes::releases::status::selects;
 use barque_api::uniqueness::forbids_surge;
 use barque_api::validation::Fields as _;
 use barque_compose::Inspection;
@@ -12,7 +13,6 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::probe::Outcome;
-use crate::cmd::release::objects::selects;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
