@@ -1,8 +1,8 @@
 //! `!reset` and `!override`, which keep a key from being merged. The decoder drops
 //! tags, so their places are found in the parser's events.
 
-use barque_input::yaml::{STANDARD_TAGS, events};
-use granit_parser::{Event, Options, ScalarStyle};
+use barque_input::yaml::{self, STANDARD_TAGS};
+use granit_parser::{Event, Options};
 use serde_json::Value;
 
 use crate::Error;
@@ -46,45 +46,41 @@ impl Tags {
     pub fn find(name: &str, text: &str) -> Result<Vec<Self>, Error> {
         let mut documents: Vec<Self> = Vec::new();
         let mut frames: Vec<Frame> = Vec::new();
-        for (event, span) in events(text.trim_start_matches('\u{feff}'), Options::default()).map_while(Result::ok) {
-            let (scalar, anchor, tag) = match &event {
-                Event::Scalar(text, _, anchor, tag) => (Some(&**text), *anchor, tag.as_deref()),
-                Event::SequenceStart(_, anchor, tag) | Event::MappingStart(_, anchor, tag) => {
-                    (None, *anchor, tag.as_deref())
-                }
-                Event::Alias(_) => (None, 0, None),
-                Event::SequenceEnd | Event::MappingEnd => {
-                    frames.pop();
-                    continue;
-                }
-                _ => continue,
-            };
+        let read = yaml::read(text.trim_start_matches('\u{feff}'), Options::default(), |event, _| {
+            if matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. }) {
+                frames.pop();
+            }
+            if !event.is_node() {
+                return Ok(());
+            }
+            let scalar = event.scalar().map(|(text, _)| text);
             let path = frames.last_mut().map_or(Some(Vec::new()), |parent| parent.advance(scalar));
-            let path = path.filter(|_| anchor == 0);
-            if let Some(tag) = tag.filter(|tag| tag.suffix_in_namespace(STANDARD_TAGS).is_none()) {
-                let error = |why: &str| Error::new(name, format!("line {}: {why}", span.start.line()));
-                let is_null = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..))
+            let path = path.filter(|_| event.anchor_id().is_none());
+            if let Some(tag) = event.tag().filter(|tag| tag.suffix_in_namespace(STANDARD_TAGS).is_none()) {
+                let is_null = event.scalar().is_some_and(|(_, style)| style.is_plain())
                     && matches!(scalar, Some("" | "~" | "null" | "Null" | "NULL"));
                 let effect = match tag.suffix_in_namespace("!").as_deref() {
                     Some("reset") => Effect::Reset,
                     Some("override") if is_null => Effect::OverrideWithNull,
                     Some("override") => Effect::Override,
-                    _ => return Err(error("unknown tag; Compose has only !reset and !override")),
+                    _ => return Err("unknown tag; Compose has only !reset and !override".to_owned()),
                 };
                 let (Some(path), Some(tags)) = (path.clone().filter(|path| !path.is_empty()), documents.last_mut())
                 else {
-                    return Err(error("!reset and !override must follow a key that is not in a list or an anchor"));
+                    return Err("!reset and !override must follow a key that is not in a list or an anchor".to_owned());
                 };
                 tags.0.push((path, effect));
             }
-            let is_mapping = matches!(event, Event::MappingStart(..));
+            let is_mapping = matches!(event, Event::MappingStart { .. });
             if is_mapping && frames.is_empty() {
                 documents.push(Self::default());
             }
-            if is_mapping || matches!(event, Event::SequenceStart(..)) {
+            if is_mapping || matches!(event, Event::SequenceStart { .. }) {
                 frames.push(Frame { path: path.filter(|_| is_mapping), key: None, expects_key: true });
             }
-        }
+            Ok(())
+        });
+        read.map_err(|error| Error::new(name, error))?;
         Ok(documents)
     }
 

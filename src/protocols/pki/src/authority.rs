@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use barque_model::k8s_openapi::jiff::tz::TimeZone;
 use barque_model::k8s_openapi::jiff::{Timestamp, ToSpan};
-use barque_process::files;
+use barque_process::files::{self, FileError};
 use barque_settings::ServicesConfig;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -70,7 +70,7 @@ pub enum PkiError {
     Foreign(String),
     /// A file could not be read or written.
     #[error(transparent)]
-    File(#[from] files::FileError),
+    File(#[from] FileError),
 }
 
 /// Where a certificate and its key lie.
@@ -182,6 +182,16 @@ pub fn cluster_id(authority_pem: &str) -> String {
     format!("{head:016x}")
 }
 
+/// Reads certificates as they are, line ends included, because [`cluster_id`] is a hash of that text.
+/// A file that PEM parsers cannot read as it is, such as one with a byte-order mark, is decoded as text.
+///
+/// # Errors
+/// When it cannot be read or is not text.
+pub fn read_pem(path: &Path) -> Result<String, FileError> {
+    let is_plain = |pem: &String| pem.contains("-----BEGIN CERTIFICATE-----") && !pem.contains("\u{feff}-----");
+    std::fs::read_to_string(path).ok().filter(is_plain).map_or_else(|| files::read_text(path), Ok)
+}
+
 /// The authority, able to sign.
 pub struct Authority {
     signer: Signer,
@@ -216,7 +226,7 @@ impl Authority {
     /// # Errors
     /// When files cannot be read, or hold something else.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, PkiError> {
-        let certificate_pem = files::read_text(certificate)?;
+        let certificate_pem = read_pem(certificate)?;
         let key = KeyPair::from_pem(&files::read_text(key)?).map_err(|source| error("ca", source))?;
         let own = inspect::certificates(&certificate_pem);
         let Some(first) = own.first().filter(|first| inspect::has_key(first, key.der_bytes())) else {
@@ -254,7 +264,7 @@ impl Authority {
     /// When it cannot be signed or written.
     pub fn ensure(&self, paths: &CertificatePaths, subject: &Subject, now: Timestamp) -> Result<(), PkiError> {
         if paths.certificate.exists() && paths.key.exists() {
-            let text = files::read_text(&paths.certificate)?;
+            let text = read_pem(&paths.certificate)?;
             // One of the former authority is soon trusted no longer.
             if inspect::first(&text).is_some_and(|held| {
                 !held.is_due(now) && subject.alternative_names.iter().all(|name| held.names.contains(name))
@@ -439,7 +449,7 @@ fn error(subject: &str, source: rcgen::Error) -> PkiError {
 /// # Errors
 /// When a later step was taken already, or files cannot be read or written.
 pub fn prepare_next(directory: &Path, now: Timestamp) -> Result<String, PkiError> {
-    let trusted = files::read_text(&directory.join("ca.crt"))?;
+    let trusted = read_pem(&directory.join("ca.crt"))?;
     if next_authority(directory).is_none() && inspect::certificates(&trusted).len() > 1 {
         return Err(PkiError::Step("a CA rotation is already in progress: continue with `switch` or `finish`"));
     }
@@ -452,7 +462,7 @@ pub fn prepare_next(directory: &Path, now: Timestamp) -> Result<String, PkiError
 /// # Errors
 /// When files cannot be read or written.
 pub fn prepare_anew(directory: &Path, now: Timestamp) -> Result<String, PkiError> {
-    let old = files::read_text(&directory.join("ca.crt"))?;
+    let old = read_pem(&directory.join("ca.crt"))?;
     let (certificate, key) = match next_authority(directory) {
         Some(begun) => begun,
         None => {
@@ -469,7 +479,7 @@ pub fn prepare_anew(directory: &Path, now: Timestamp) -> Result<String, PkiError
 #[must_use]
 pub fn next_authority(directory: &Path) -> Option<(String, String)> {
     let next = CertificatePaths::new(directory, "ca-next");
-    let certificate = files::read_text(&next.certificate).ok()?;
+    let certificate = read_pem(&next.certificate).ok()?;
     let key = files::read_text(&next.key).ok()?;
     // It may be left over from a switch that was cut off.
     (!signs(directory, &certificate)).then_some((certificate, key))
@@ -494,7 +504,7 @@ pub fn take_next(directory: &Path, certificate: &str, key: &str) -> Result<(), P
         files::write_secret(&next.key, key.as_bytes())?;
         files::write(&next.certificate, certificate.as_bytes())?;
     }
-    let trusted = files::read_text(&paths.certificate)?;
+    let trusted = read_pem(&paths.certificate)?;
     // An agent on the same machine may have heard of it before.
     if inspect::first(certificate).is_none_or(|next| !inspect::all(&trusted).contains(&next)) {
         files::write(&paths.certificate, bundle(&trusted, certificate).as_bytes())?;
@@ -508,7 +518,7 @@ pub fn drop_next(directory: &Path, certificate: &str) -> Result<(), PkiError> {
         return Err(PkiError::Step("the next CA signs already"));
     }
     let (trusted, next) = (directory.join("ca.crt"), CertificatePaths::new(directory, "ca-next"));
-    let rest = files::read_text(&trusted)?.replace(certificate.trim(), "");
+    let rest = read_pem(&trusted)?.replace(certificate.trim(), "");
     // First, so that an interrupted call can be repeated.
     files::write(&trusted, format!("{}\n", rest.trim()).as_bytes())?;
     if next_authority(directory).is_some_and(|(held, _)| held.trim() == certificate.trim()) {
@@ -527,7 +537,7 @@ pub fn switch_to_next(directory: &Path) -> Result<(), PkiError> {
     let Some((new, key)) = next_authority(directory) else {
         return Err(PkiError::Step("no CA rotation is in progress: begin with `prepare`"));
     };
-    let old = files::read_text(&paths.certificate)?;
+    let old = read_pem(&paths.certificate)?;
     let rest = old.replace(new.trim(), "");
     // Until the key is there too, nobody signs: the pair does not fit.
     files::write(&paths.certificate, bundle(&new, &rest).as_bytes())?;
@@ -546,7 +556,7 @@ pub fn forget_former(directory: &Path) -> Result<(), PkiError> {
         return Err(PkiError::Step("the old CA is still signing: run `switch` first"));
     }
     let certificate = directory.join("ca.crt");
-    let both = files::read_text(&certificate)?;
+    let both = read_pem(&certificate)?;
     if inspect::certificates(&both).len() < 2 {
         return Err(PkiError::Step("only one CA is trusted: there is nothing to finish"));
     }
@@ -566,9 +576,10 @@ fn first_certificate(pem: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use barque_model::world::World;
     use x509_parser::prelude::{FromDer, X509Certificate};
+
+    use super::*;
 
     #[test]
     fn a_request_gets_the_subject_that_we_choose_and_keeps_its_key() {
@@ -685,5 +696,16 @@ mod tests {
         assert_eq!(subject.iter_common_name().next().unwrap().as_str().unwrap(), "barque:master:7");
         assert_eq!(subject.iter_organization().next().unwrap().as_str().unwrap(), "system:masters");
         assert!(certificate.validity().is_valid());
+    }
+
+    /// Keeps out an upgrade that changes a cluster's id.
+    #[test]
+    fn certificates_keep_their_line_ends_unless_they_have_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pem = "-----BEGIN CERTIFICATE-----\r\nAAAA\r\n-----END CERTIFICATE-----\r\n";
+        for (written, read) in [(pem.to_owned(), pem.to_owned()), (format!("\u{feff}{pem}"), pem.replace('\r', ""))] {
+            std::fs::write(file.path(), written).unwrap();
+            assert_eq!(read_pem(file.path()).unwrap(), read);
+        }
     }
 }

@@ -67,7 +67,7 @@ impl Certificates {
     /// this machine may write it into this very file.
     pub fn authorities(&self) -> String {
         let current = self.current();
-        let written = files::read_text(&self.tls.ca).ok();
+        let written = crate::read_pem(&self.tls.ca).ok();
         let ours = written.filter(|written| have_one_in_common(written, &current.authority));
         ours.unwrap_or_else(|| current.authority.clone())
     }

@@ -21,7 +21,7 @@ pub use asked::{Purpose, Wish};
 pub use authority::{
     Authority, CertificatePaths, FRONT_PROXY, LOOPBACK_NAMES, MASTER_SERVER_NAME, PkiError, SERVICE_ACCOUNT_KEY,
     Subject, asks_for, check_request, cluster_id, drop_next, forget_former, new_request, next_authority, prepare_anew,
-    prepare_next, request_for, request_for_user, request_with, signs, switch_to_next, take_next,
+    prepare_next, read_pem, request_for, request_for_user, request_with, signs, switch_to_next, take_next,
 };
 pub use encoding::kubeconfig_key;
 pub use profile::is_outdated;

@@ -34,7 +34,7 @@ pub struct Pem {
 impl Pem {
     pub(crate) fn read(tls: &TlsConfig) -> Result<Self, TlsError> {
         Ok(Self {
-            authority: files::read_text(&tls.ca)?,
+            authority: crate::read_pem(&tls.ca)?,
             certificate: files::read_text(&tls.certificate)?,
             key: files::read_text(&tls.key)?,
         })

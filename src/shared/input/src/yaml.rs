@@ -1,113 +1,92 @@
-//! The YAML parser, adapted to accept what libyaml and Kubernetes accept beyond the
-//! specification. Its defaults cover lax indentation. This module adds a comment
-//! without a space before it (`"v"# note`) and a lone dash in brackets (`[-f, -]`).
+//! The YAML parser, with what libyaml and Kubernetes accept beyond the specification. Its defaults cover lax
+//! indentation. It has no option for a comment without a space before it (`"v"# note`) or a lone dash in
+//! brackets (`[-f, -]`), so the text is corrected where it reports one of those, and parsed again.
 
-use granit_parser::input::{SkipTabs, WhitespaceResult, is_flow};
-use granit_parser::{BorrowedInput, Input, Options, Parser, StrInput};
+use std::borrow::Cow;
 
+use granit_parser::{ErrorKind, Event, Options, Parser, ScanError};
+
+/// Bytes that may be parsed again after corrections. Beyond that, the parser's error stands.
+const MAX_REPARSED_BYTES: usize = 8 << 20;
 /// Longest key without `?`. The parser buffers this much input as tokens. YAML
 /// allows 1,024 characters, but JSON is read as YAML too.
 const MAX_KEY_CHARS: usize = 16 << 10;
 /// Namespace of the tags that begin with `!!`.
 pub const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
-/// The events of a YAML stream, without comments.
-pub fn events(text: &str, mut options: Options) -> Parser<'_, Lenient<'_>> {
+/// Why a text is refused.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {message}")]
+pub struct SyntaxError {
+    /// From 1.
+    pub line: usize,
+    /// What the parser or the reader of its events said.
+    pub message: String,
+}
+
+/// Passes each event of a YAML stream to `take`, with its line. Comments are left out.
+pub fn read(
+    text: &str,
+    mut options: Options,
+    mut take: impl FnMut(Event<'_>, usize) -> Result<(), String>,
+) -> Result<(), SyntaxError> {
     options.set_emit_comments(false);
     options.simple_key_max_lookahead = MAX_KEY_CHARS;
-    Parser::with_options(Lenient(StrInput::new(text)), options)
+    let (mut text, mut taken, mut reparsed) = (Cow::Borrowed(text), 0, 0);
+    loop {
+        let mut failure = None;
+        for (index, event) in Parser::new_from_str_with_options(&text, options.clone()).enumerate() {
+            match event {
+                Ok(_) if index < taken => {}
+                Ok((event, span)) => {
+                    let line = span.start.line();
+                    take(event, line).map_err(|message| SyntaxError { line, message })?;
+                    taken += 1;
+                }
+                Err(error) => {
+                    failure = Some(error);
+                    break;
+                }
+            }
+        }
+        let Some(error) = failure else { return Ok(()) };
+        reparsed += text.len();
+        match corrected(&text, &error).filter(|_| reparsed <= MAX_REPARSED_BYTES) {
+            Some(corrected) => text = Cow::Owned(corrected),
+            None => return Err(SyntaxError { line: error.marker().line(), message: error.info() }),
+        }
+    }
 }
 
-/// Parser input that passes two checks for which the parser has no option.
-pub struct Lenient<'a>(StrInput<'a>);
-
-macro_rules! forward {
-    (mut $($name:ident($($argument:ident: $kind:ty),*) $(-> $output:ty)?;)*) => {
-        $(#[inline] fn $name(&mut self, $($argument: $kind),*) $(-> $output)? { self.0.$name($($argument),*) })*
+/// The text with the standard spelling at the place of an error. Lines and earlier events stay the same.
+fn corrected(text: &str, error: &ScanError) -> Option<String> {
+    let (found, standard) = match error.kind() {
+        ErrorKind::CommentNotSeparated => ('#', " #"),
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator => ('-', "'-'"),
+        _ => return None,
     };
-    (ref $($name:ident($($argument:ident: $kind:ty),*) -> $output:ty;)*) => {
-        $(#[inline] fn $name(&self, $($argument: $kind),*) -> $output { self.0.$name($($argument),*) })*
-    };
-}
-
-impl Input for Lenient<'_> {
-    /// Always reports a space: the scanner uses that only to permit a comment after a token.
-    #[inline]
-    fn skip_ws_to_eol_blanks(&mut self, skip_tabs: SkipTabs) -> (usize, WhitespaceResult) {
-        let (count, found) = self.0.skip_ws_to_eol_blanks(skip_tabs);
-        (count, WhitespaceResult::new(found.found_tabs(), true))
-    }
-
-    /// Hides a bracket or comma behind a dash from lookahead. It is still read in its turn.
-    #[inline]
-    fn peek_nth(&self, n: usize) -> char {
-        let next = self.0.peek_nth(n);
-        if n == 1 && is_flow(next) && self.0.peek() == '-' { '_' } else { next }
-    }
-
-    forward! { mut
-        lookahead(count: usize);
-        raw_read_ch() -> char;
-        raw_read_non_breakz_ch() -> Option<char>;
-        skip();
-        skip_n(count: usize);
-        skip_while_non_breakz() -> usize;
-        skip_while_blank() -> usize;
-        fetch_while_is_alpha(out: &mut String) -> usize;
-        fetch_while_is_yaml_non_space(out: &mut String) -> usize;
-        fetch_block_scalar_line(out: &mut String) -> usize;
-        take_quoted_scalar_ascii_chunk(single: bool) -> &str;
-        take_quoted_scalar_chunk(single: bool) -> (&str, usize);
-        fetch_plain_scalar_chunk(out: &mut String, count: usize, in_flow: bool) -> (bool, usize);
-        skip_plain_scalar_chunk(count: usize, in_flow: bool) -> (bool, usize);
-    }
-
-    forward! { ref
-        buflen() -> usize;
-        bufmaxlen() -> usize;
-        peek() -> char;
-        byte_offset() -> Option<usize>;
-        slice_bytes(start: usize, end: usize) -> Option<&str>;
-        next_2_are(first: char, second: char) -> bool;
-        next_3_are(first: char, second: char, third: char) -> bool;
-        next_is_document_indicator() -> bool;
-        next_is_document_start() -> bool;
-        next_is_document_end() -> bool;
-        next_is_blank_or_break() -> bool;
-        next_is_blank_or_breakz() -> bool;
-        next_is_blank() -> bool;
-        next_is_break() -> bool;
-        next_is_breakz() -> bool;
-        next_is_z() -> bool;
-        next_is_flow() -> bool;
-        next_is_digit() -> bool;
-        next_is_alpha() -> bool;
-    }
-}
-
-impl<'a> BorrowedInput<'a> for Lenient<'a> {
-    #[inline]
-    fn slice_borrowed(&self, start: usize, end: usize) -> Option<&'a str> {
-        self.0.slice_borrowed(start, end)
-    }
+    let (before, rest) = text.split_at(text.char_indices().nth(error.marker().index())?.0);
+    Some([before, standard, rest.strip_prefix(found)?].concat())
 }
 
 #[cfg(test)]
 mod tests {
-    use granit_parser::Event;
-
     use super::*;
 
     fn scalars(text: &str) -> String {
         let mut all = Vec::new();
-        for event in events(text, Options::default()) {
-            match event {
-                Ok((Event::Scalar(text, ..), _)) => all.push(text.into_owned()),
-                Ok(_) => {}
-                Err(error) => return error.info(),
-            }
-        }
-        all.join("|")
+        let outcome = read(text, Options::default(), |event, _| {
+            all.extend(event.scalar().map(|(text, _)| text.to_owned()));
+            Ok(())
+        });
+        outcome.map_or_else(|error| error.to_string(), |()| all.join("|"))
+    }
+
+    #[test]
+    fn corrections_are_bounded() {
+        let text = format!("# {}\n[é, -, -, -]", "x".repeat(MAX_REPARSED_BYTES / 3));
+        assert!(scalars(&text).starts_with("line 2: "));
+        assert_eq!(scalars("[é, -, -, -]"), "é|-|-|-");
     }
 
     #[test]

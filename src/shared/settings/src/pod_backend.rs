@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_backend_the_section_is_as_older_masters_know_it() {
+    fn without_a_backend_its_options_are_not_written() {
         let config = config("clusterCidrs: [10.0.0.0/8]");
         config.settings(&ServicesConfig::default()).unwrap();
         config.check_host("m1", "10.0.0.1:6444").unwrap();

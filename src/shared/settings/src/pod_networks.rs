@@ -23,7 +23,6 @@ pub struct PodNetworksConfig {
     pub node_mask_size_ipv4: u8,
     /// Bits of the prefix of a node's IPv6 block.
     pub node_mask_size_ipv6: u8,
-    // Older masters refuse the following options, so their defaults are not written.
     /// How packets travel between nodes.
     #[serde(skip_serializing_if = "is_off")]
     pub backend: Backend,

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use barque_input::yaml::{STANDARD_TAGS, events};
-use granit_parser::{Event, Options, ScalarStyle, ScanError, Tag};
+use barque_input::yaml::STANDARD_TAGS;
+use granit_parser::{Event, Options, ScalarStyle, Tag};
 use serde_json::{Map, Value};
 
 use super::scalar;
@@ -64,7 +64,7 @@ pub fn decode_yaml_documents_within(
 /// written (`yes`, `1.10`, `0755`).
 pub fn decode_yaml_verbatim(bytes: &[u8], limits: Limits) -> Result<Vec<Decoded>, StatusError> {
     read(bytes, limits, &Budget::default(), |text, style, tag| match (text, style, tag) {
-        ("" | "~" | "null" | "Null" | "NULL", ScalarStyle::Plain, None) => Ok(Value::Null),
+        ("" | "~" | "null" | "Null" | "NULL", ScalarStyle::Plain { .. }, None) => Ok(Value::Null),
         _ => Ok(Value::String(text.to_owned())),
     })
 }
@@ -94,11 +94,8 @@ fn read(bytes: &[u8], limits: Limits, budget: &Budget<'_>, resolve: Resolver) ->
         duplicates: Vec::new(),
         documents: Vec::new(),
     };
-    for event in events(text, Options::default()) {
-        let (event, span) = event.map_err(|error: ScanError| refuse(Some(error.marker().line()), &error.info()))?;
-        let line = span.start.line();
-        reader.event(event, line).map_err(|why| budget.explain(refuse(Some(line), &why)))?;
-    }
+    barque_input::yaml::read(text, Options::default(), |event, line| reader.event(event, line))
+        .map_err(|error| budget.explain(refuse(Some(error.line), &error.message)))?;
     Ok(reader.documents)
 }
 
@@ -145,11 +142,11 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn event(&mut self, event: Event<'_>, line: usize) -> Result<(), String> {
         match event {
-            Event::DocumentStart(..) => {
+            Event::DocumentStart { .. } => {
                 self.anchors.clear();
                 Ok(())
             }
-            Event::Alias(id) => {
+            Event::Alias { anchor_id: id, .. } => {
                 let value = self.anchors.get(&id).ok_or("an anchor's value contains itself")?;
                 if self.frames.len() + depth(value) > self.limits.max_depth {
                     return Err("exceeded max depth".to_owned());
@@ -157,21 +154,21 @@ impl Reader<'_> {
                 let value = self.copy(value)?;
                 self.value(value, false, Start { line, anchor: 0 })
             }
-            Event::Scalar(text, style, anchor, tag) => {
-                let plain = style == ScalarStyle::Plain && tag.is_none();
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
+                let plain = style.is_plain() && tag.is_none();
                 let merge = plain && text == "<<";
                 let value = (self.resolve)(&text, style, tag.as_deref())?;
                 charge(self.budget, weight(&value))?;
                 self.value(value, merge, Start { line, anchor })
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open(Frame::List { items: Vec::new(), start: Start { line, anchor } })
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 let start = Start { line, anchor };
                 self.open(Frame::Map { map: Map::new(), key: None, merges: Vec::new(), start })
             }
-            Event::SequenceEnd | Event::MappingEnd => match self.frames.pop() {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => match self.frames.pop() {
                 Some(Frame::List { items, start }) => self.value(Value::Array(items), false, start),
                 Some(Frame::Map { mut map, merges, start, .. }) => {
                     merge_into(&mut map, merges)?;
@@ -260,7 +257,7 @@ fn scalar_value(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Val
     let Some(tag) = tag.and_then(|tag| tag.suffix_in_namespace(STANDARD_TAGS)) else {
         return match style {
             // A tag of somebody's own makes it text.
-            ScalarStyle::Plain if tag.is_none() => scalar::resolve(text),
+            ScalarStyle::Plain { .. } if tag.is_none() => scalar::resolve(text),
             _ => Ok(Value::String(text.to_owned())),
         };
     };

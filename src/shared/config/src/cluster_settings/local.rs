@@ -118,10 +118,3 @@ pub fn inherit(data_dir: &Path, settings: &ClusterSettings) -> Result<(), FileEr
 pub fn propose(data_dir: &Path, settings: &ClusterSettings, note: &str) -> Result<(), FileError> {
     LocalCopy { good: Some(settings.clone()), proposal: Some(note.to_owned()), ..LocalCopy::default() }.write(data_dir)
 }
-
-/// Gives a master of a cluster that is being created [`ClusterSettings::for_new_cluster`]. The first one commits them.
-pub fn seed_new_cluster(data_dir: &Path, is_first: bool) -> Result<(), FileError> {
-    let settings = ClusterSettings::for_new_cluster();
-    // `config undo` does not go back before a first version with this note.
-    if is_first { propose(data_dir, &settings, "install") } else { inherit(data_dir, &settings) }
-}

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 pub use self::compare::compared_sections;
 pub use self::document::{ClusterSettings, OWN_FILES, SECTIONS, file_options, keep_machine_options};
-pub use self::local::{LocalCopy, Trial, inherit, local, propose, seed_new_cluster, write_files};
+pub use self::local::{LocalCopy, Trial, inherit, local, propose, write_files};
 use crate::server::ServerConfig;
 
 /// Merges settings, by default the master's local copy, under the document of its file.

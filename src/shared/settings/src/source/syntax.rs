@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use barque_input::yaml::{STANDARD_TAGS, events};
+use barque_input::yaml::{self, STANDARD_TAGS, SyntaxError};
 use granit_parser::{Event, Options, ScalarStyle, Tag};
 use serde_json::Value;
 
@@ -13,24 +13,12 @@ const MAX_COPIED_BYTES: usize = 64 << 20;
 /// Deepest nesting that a copy may reach. The parser bounds all other nesting.
 const MAX_DEPTH: usize = 128;
 
-#[derive(Debug, thiserror::Error)]
-#[error("line {line}: {message}")]
-pub(super) struct SyntaxError {
-    pub line: usize,
-    pub message: String,
-}
-
 /// The documents of a text, without the empty ones.
 pub(super) fn documents(text: &str) -> Result<Vec<Node>, SyntaxError> {
     let mut options = Options::default();
     options.block_scalar_eof_without_line_feed = true;
     let mut builder = Builder::default();
-    for event in events(text, options) {
-        let (event, span) =
-            event.map_err(|error| SyntaxError { line: error.marker().line(), message: error.info() })?;
-        let line = span.start.line();
-        builder.take(event, Origin::Line(line)).map_err(|why| SyntaxError { line, message: why.to_owned() })?;
-    }
+    yaml::read(text, options, |event, line| builder.take(event, Origin::Line(line)).map_err(str::to_owned))?;
     builder.documents.retain(|node| !node.is_null());
     Ok(builder.documents)
 }
@@ -70,21 +58,21 @@ struct Builder {
 
 impl Builder {
     fn take(&mut self, event: Event<'_>, origin: Origin) -> Result<(), &'static str> {
-        let ends_map = matches!(event, Event::MappingEnd);
+        let ends_map = matches!(event, Event::MappingEnd { .. });
         let (node, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let text = text.into_owned();
+            Event::Scalar { value, style, anchor_id: anchor, tag, .. } => {
+                let text = value.into_owned();
                 (Node { origin, kind: Kind::Scalar(scalar(&text, style, tag.as_deref())?, text) }, anchor)
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let copy = self.anchors.get(&anchor).ok_or("an anchor's value contains itself")?.clone();
                 (self.charge(copy)?, 0)
             }
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } | Event::MappingStart { anchor_id: anchor, .. } => {
                 self.frames.push(Frame { origin, anchor, items: Vec::new() });
                 return Ok(());
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Frame { origin, anchor, items } = self.frames.pop().ok_or("unbalanced collection")?;
                 (Node { origin, kind: if ends_map { map(items)? } else { Kind::List(items) } }, anchor)
             }
@@ -143,7 +131,7 @@ fn map(items: Vec<Node>) -> Result<Kind, &'static str> {
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, &'static str> {
     let typed = match tag {
-        None => style == ScalarStyle::Plain,
+        None => style.is_plain(),
         Some(tag) => {
             let name = tag.suffix_in_namespace(STANDARD_TAGS).ok_or("unknown tag; quote a value that begins with !")?;
             ["bool", "int", "float", "null"].contains(&&*name)

@@ -17,12 +17,3 @@ fn aliases_are_bounded() {
     let text = (1..40).fold("- &a0 x\n".to_owned(), |text, n| format!("{text}- &a{n} [*a{0}, *a{0}]\n", n - 1));
     assert_eq!(syntax::documents(&text).unwrap_err().message, "alias expansion exceeds the size limit");
 }
-
-/// Keeps out an upgrade that changes the cluster's id, which is a hash of this text.
-#[test]
-fn certificates_keep_their_line_ends() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let pem = "-----BEGIN CERTIFICATE-----\r\nAAAA\r\n-----END CERTIFICATE-----\r\n";
-    std::fs::write(file.path(), pem).unwrap();
-    assert_eq!(files::read_text(file.path()).unwrap(), pem);
-}
