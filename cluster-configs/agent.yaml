@@ -12,11 +12,8 @@ tls:
 logsListen: 0.0.0.0:10250
 runtime:
   docker: {}
-# No sandbox containers, where Docker allows it (docs/reference/sandboxes.md).
-mountNamespaces: true
 zones: [zone-a]
 # For Pods that opt in to automatic failover (docs/operate/fencing.md).
-defaults: 4
-fencing: {watchdog: softdog, leaseSeconds: 10}
+fencing: {watchdog: softdog}
 # Stop Pods in order when the machine shuts down (docs/operate/node-resources.md).
 shutdown: {gracePeriodSeconds: 45, criticalPodsSeconds: 15}

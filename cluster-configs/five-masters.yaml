@@ -24,17 +24,10 @@ duties: ["*"]
 # Zones in which the leader shall stand, the best first.
 leadership:
   preferredZones: [zone-a, zone-b]
-# LoadBalancer Services, the ingress controller and fast Pod replacement.
-defaults: 4
-# Clients and Pods leave machines that half work, and replicas return to zones that recover.
-failover: {drainUnfitMasters: true, replaceStuckPods: true, rebalance: true}
-images: {copyBetweenNodes: true, pinComposeProjects: true, backUp: true, collectGarbage: true}
-nodes: {mountNamespaces: true}
-releases: {strict: true}
-teams: {wildcardsOwnNames: true}
-traefik: {strict: true, internalGuards: true}
+# These open ports on the nodes, so they are off unless they are set.
+ingress: {enabled: true}
+loadBalancers: {enabled: true}
 ports: {allAddresses: true}
-identities: {kubernetes: true}
 # The range must not overlap the machines' networks. Nodes exchange UDP on port 8472.
 podNetworks:
   backend: vxlan
