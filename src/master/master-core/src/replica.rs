@@ -83,7 +83,7 @@ pub fn members(config: &ServerConfig) -> Vec<Member> {
 /// When a file cannot be used.
 pub fn replica_options(config: &ServerConfig) -> Result<barque_raft::Options, ServerError> {
     crate::policy_files::check_pem(config)?;
-    let authority = files::read_text(&config.tls.ca)?;
+    let authority = barque_pki::read_pem(&config.tls.ca)?;
     let certificate = files::read_text(&config.tls.certificate)?;
     let key = files::read_text(&config.tls.key)?;
     check_certificate(config, &certificate)?;
