@@ -31,15 +31,12 @@ impl Commands for ClientCommand {
 }
 
 async fn drill(DrillCommand { mut args, output, restore }: DrillCommand) -> Result<(), Box<dyn Error>> {
-    let linux_flags = [
-        ("--dir", args.base.dir.is_some()),
-        ("--docker", args.base.docker.is_some()),
-        ("--restore", restore.restore.is_some()),
-    ];
+    let linux_flags =
+        [("--dir", args.dir.is_some()), ("--docker", args.docker.is_some()), ("--restore", restore.restore.is_some())];
     if let Some((flag, _)) = linux_flags.into_iter().find(|(_, is_given)| *is_given) {
         return Err(LinuxOnly(format!("drill {flag}")).into());
     }
-    args.base.json |= output == Output::Json;
+    args.json |= output == Output::Json;
     Ok(Drill::connect(args).await?.run(Box::<Prompt>::default()).await?)
 }
 

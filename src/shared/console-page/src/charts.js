@@ -22,13 +22,11 @@ const at = (seconds) => clockTime(seconds * 1_000, { hasSeconds: true });
 const faint = (...text) => h("p", { class: "faint" }, text);
 const controllerOf = (object) => object.metadata.ownerReferences?.find((owner) => owner.controller);
 
-// A master without the route responds 404, or 403 for the URL. Only its own refusal names the metrics API.
 async function load(path) {
   try {
     return await json(path);
   } catch (error) {
-    if (error.status === 403 && error.message.includes("metrics.k8s.io")) return { problem: `You may not read CPU and memory use: ${error.message}` };
-    if ([403, 404].includes(error.status)) return { problem: "This master runs an older version, which keeps no history of CPU and memory use." };
+    if (error.status === 403) return { problem: `You may not read CPU and memory use: ${error.message}` };
     throw error;
   }
 }

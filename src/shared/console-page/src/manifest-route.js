@@ -74,7 +74,7 @@ export const warningsIn = ({ items, warnings = [] }) => [...items.flatMap((item)
 
 // Resolves to a plan: what the input would do, and all that `commit` needs to do it.
 export async function preview(input) {
-  // It dates the apply, which is refused if a later one of its release is stored first. Older masters have none.
+  // It dates the apply, which is refused if a later one of its release is stored first.
   const { ticket } = await json("/barque/v1/releases/default/-");
   const parameters = await releaseParameters(input);
   const result = await dryRun(input, parameters);

@@ -37,9 +37,8 @@ export function problemPanel(state, down) {
   const status = clusterStatus(state);
   status.reloadOn(down.join());
   if (!status.loaded) return [h("h2", null, "Problems ", badge("not checked", "faint")), unavailable(status, "Problems")];
-  // Masters up to 0.3.0 send no `applications`.
-  const { problems, findings = problems.map((problem) => ({ problem })), applications, summary, checkedAt } = status.value;
-  const isPartial = !applications || [...findings, ...applications].some(({ code }) => code === "NotChecked");
+  const { findings, applications, summary, checkedAt } = status.value;
+  const isPartial = [...findings, ...applications].some(({ code }) => code === "NotChecked");
   const isBehind = findings.length === 0 && down.length > 0;
   const doubt = status.error || state.isStale || isBehind ? "not current" : isPartial && "partly checked";
   return [
@@ -47,10 +46,8 @@ export function problemPanel(state, down) {
     status.error ? notice(`Last checked ${dateTime(checkedAt)}: ${status.error}`)
       : h("p", { id: "checked", class: "faint" }, `Checked ${elapsed(Date.now() - checkedAt)} ago.`, isBehind && ` That check does not report that ${down.join(" and ")}.`),
     findingList(findings, MAX_FINDINGS, checkedAt),
-    applications
-      ? h("p", { id: "notifications", class: !summary.notifications && "warn" }, "Notifications: ", summary.notifications || "nobody is notified; see docs/operate/notifications.md")
-      : h("p", { class: "faint" }, "This master runs an older version, which does not report on workloads or notifications."),
-    applications?.length > 0 && h("div", { id: "applications" },
+    h("p", { id: "notifications", class: !summary.notifications && "warn" }, "Notifications: ", summary.notifications || "nobody is notified; see docs/operate/notifications.md"),
+    applications.length > 0 && h("div", { id: "applications" },
       h("h2", null, "Failing applications ", countBadge(applications)), findingList(applications, MAX_APPLICATIONS, checkedAt)),
   ];
 }

@@ -3,7 +3,7 @@
 import { json } from "./api.js";
 import { diffView } from "./diff.js";
 import { badge, h, table } from "./dom.js";
-import { notice, stacked, unavailable } from "./parts.js";
+import { stacked, unavailable } from "./parts.js";
 import { rollBackButton } from "./release-actions.js";
 import { isRemoved, releaseAddress, revisionPath } from "./release-api.js";
 import { age } from "./units.js";
@@ -28,7 +28,6 @@ function changes(state, revision, choices) {
   const found = state.poll(path, () => json(path), CHANGES_PERIOD_MS);
   if (!found.loaded) return unavailable(found, "The changes");
   const all = found.value.changes;
-  if (!all) return notice("This master is too old to show changes.");
   if (all.length === 0) return h("p", { class: "faint" }, "It changed nothing.");
   return all.map(({ name, before, after }, index) => {
     const key = `${revision.revision}/${index}`;

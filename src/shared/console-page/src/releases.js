@@ -92,10 +92,8 @@ function liveSections(state, newest, status, choices) {
   };
 }
 
-// A master that lacks the route responds as if the release or the right to it were missing.
 const withoutStatus = (status) => [
-  section("services", h("h2", null, "Services"), unavailable(status, "Services, addresses, volumes and Pods"),
-    status.refused && h("p", null, "Masters up to 0.5.0 do not serve them to the console, but ", h("code", null, "barque ps"), " works with those too.")),
+  section("services", h("h2", null, "Services"), unavailable(status, "Services, addresses, volumes and Pods")),
   section("problems", h("h2", null, "Problems ", badge("not checked", "faint"))),
 ];
 

@@ -20,10 +20,7 @@ async function load(hours, until) {
   const start = new Date(end - hours * 3_600_000);
   // Open-ended by default, or a slow clock here would hide the newest entries.
   const query = new URLSearchParams({ since: start.toISOString(), until: until && end.toISOString() });
-  const { entries, warnings } = await json(`${PATH}?${query}`).catch((error) => {
-    if (error.status === 404) error.message = "this master runs an older version, which keeps none";
-    throw error;
-  });
+  const { entries, warnings } = await json(`${PATH}?${query}`);
   return { entries: entries.reverse(), warnings, start, end };
 }
 

@@ -20,10 +20,10 @@ pub async fn fetch(remote: &Remote, namespace: &str, claim: &str) -> Result<Clai
     Ok(remote.call(ListVolumeBackups { namespace: namespace.to_owned(), claim: claim.to_owned() }).await?.body)
 }
 
-/// For a command that works without them too: none if the masters are too old, or the user may not see them.
-pub async fn fetch_if_served(remote: &Remote) -> Result<ClaimBackupsList, CallError> {
+/// For a command that works without them too: none if the user may not see them.
+pub async fn fetch_if_allowed(remote: &Remote) -> Result<ClaimBackupsList, CallError> {
     match fetch(remote, "", "").await {
-        Err(CallError::TooOld { .. } | CallError::Refused { code: 403, .. }) => Ok(ClaimBackupsList::default()),
+        Err(CallError::Refused { code: 403, .. }) => Ok(ClaimBackupsList::default()),
         list => list,
     }
 }

@@ -1,6 +1,6 @@
 //! The options of `barque drill`, which are the same in every build.
 
-use barque_drill::{DrillArgs, ExtendedDrillArgs};
+use barque_drill::DrillArgs;
 use clap::Args;
 
 use crate::cmd::output::Output;
@@ -12,7 +12,7 @@ use crate::cmd::restore_flags::{CredentialArgs, PlanArgs};
 pub struct DrillCommand {
     /// The options for faults.
     #[command(flatten)]
-    pub args: ExtendedDrillArgs,
+    pub args: DrillArgs,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "text")]
     pub output: Output,

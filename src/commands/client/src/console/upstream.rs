@@ -177,8 +177,8 @@ impl Upstream {
     }
 }
 
-/// A request that is no handshake. It names the version, because a master takes an apply with a key, but with neither
-/// a version nor a user agent, for one by a command that predates pinned images.
+/// A request that is no handshake. It names the version, because a master of 0.6.0 takes an apply with a key, but with
+/// neither a version nor a user agent, for one by a command that cannot pin images.
 fn api_request(master: &Master, head: &Parts) -> Builder {
     let (key, ticket) = (HeaderName::from_static("idempotency-key"), HeaderName::from_static(TICKET_HEADER));
     request_to(master, head, [ACCEPT, CONTENT_TYPE, key, ticket]).header("barque-version", env!("CARGO_PKG_VERSION"))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
-use barque_admin::messages::{Status, UpgradeState};
+use barque_admin::messages::UpgradeState;
 use barque_admin::pace::Pace;
 use barque_admin::remote::Remote;
 use barque_admin::routes::{Bytes, GetStatus, Raw, RecordUpgrade, TakeBackup, UpgradeAction, escape};
@@ -35,7 +35,6 @@ pub fn is_lost(error: &CallError) -> bool {
 pub fn explain(error: &CallError) -> String {
     const BY_HAND: &str = "see docs/operate/upgrades.md#upgrade-by-hand";
     match error {
-        CallError::TooOld { .. } => format!("the master that responds is too old for this; {BY_HAND}"),
         CallError::Refused { code: 501, message, .. } => format!("{message}; {BY_HAND}"),
         other => errors::chain(other),
     }
@@ -82,24 +81,21 @@ impl Api {
 
     /// One attempt to get the cluster's status.
     pub async fn status(&self) -> Result<ClusterStatus, CallError> {
-        Ok(self.0.call_with(GetStatus {}, POLLED).await?.body.cluster)
+        Ok(self.0.call_with(GetStatus {}, POLLED).await?.body)
     }
 
-    /// Tells the masters how far the upgrade is. Those of 0.2.0 keep no record.
+    /// Tells the masters how far the upgrade is.
     pub async fn record(&self, body: UpgradeState) -> Result<(), CallError> {
-        match self.0.call_with(RecordUpgrade { body }, Options::new(POLL_TIMEOUT, RECORD_TIMEOUT)).await {
-            Ok(_) | Err(CallError::TooOld { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+        self.0.call_with(RecordUpgrade { body }, Options::new(POLL_TIMEOUT, RECORD_TIMEOUT)).await.map(drop)
     }
 
     /// Waits until a member may restart.
-    pub async fn healthy(&self) -> Result<Status, UpgradeError> {
+    pub async fn healthy(&self) -> Result<ClusterStatus, UpgradeError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut pace = Pace::quick();
         loop {
             let status = self.0.call_with(GetStatus {}, Options::new(POLL_TIMEOUT, RETRY_TIMEOUT)).await?.body;
-            match plan::health_problem(&status.cluster) {
+            match plan::health_problem(&status) {
                 None => return Ok(status),
                 Some(problem) if Instant::now() >= deadline => return Err(UpgradeError::Unhealthy(problem)),
                 Some(_) => pace.pause().await,

@@ -100,7 +100,7 @@ pub async fn run(args: &Options, connection: &RemoteArgs, output: &dyn Reporter)
     let architecture = architecture_of(&binary);
     let mut upgrade = Upgrade { api, output, args, architecture, members: Vec::new(), is_half_done: false };
     output.note("Checking the cluster");
-    let status = upgrade.api.healthy().await?.cluster;
+    let status = upgrade.api.healthy().await?;
     upgrade.inspect(&goal, &status).await?;
     let restarts = upgrade.restarts(&goal, status.leader.as_deref())?;
     if status.voters < 3 && restarts.iter().any(|(index, _)| upgrade.members[*index].service.kind == Kind::Master) {
@@ -184,7 +184,7 @@ impl Upgrade<'_> {
 
     async fn finds_newcomers(&mut self, goal: &Goal) -> Result<bool, UpgradeError> {
         let known: Vec<Service> = self.members.iter().map(|member| member.service.clone()).collect();
-        let status = self.api.healthy().await?.cluster;
+        let status = self.api.healthy().await?;
         self.inspect(goal, &status).await?;
         let new: Vec<&Service> = self.members.iter().map(|it| &it.service).filter(|it| !known.contains(it)).collect();
         for service in &new {
@@ -308,9 +308,9 @@ impl Upgrade<'_> {
             let status = self.api.healthy().await?;
             // One that was removed meanwhile.
             self.members.retain(|it| {
-                it.service.kind != Kind::Master || status.cluster.members.iter().any(|own| own.name == it.service.name)
+                it.service.kind != Kind::Master || status.members.iter().any(|own| own.name == it.service.name)
             });
-            let restarts = self.restarts(goal, status.cluster.leader.as_deref())?;
+            let restarts = self.restarts(goal, status.leader.as_deref())?;
             // An interrupted command may have taken the lock for a master that it never reached.
             let holder = status.restarting.map(|name| Service { kind: Kind::Master, name });
             let held = restarts.iter().find(|(index, _)| holder.as_ref() == Some(&self.members[*index].service));

@@ -96,7 +96,7 @@ pub async fn rotate_recovery_key(remote: &Remote, output: Output) -> Result<(), 
 /// `barque cluster backup now`.
 pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
     // The volumes go first, so that the cluster's backup lists theirs. It is taken even if one of them fails.
-    let listed = volumes::fetch_if_served(remote).await.map(|list| list.items);
+    let listed = volumes::fetch_if_allowed(remote).await.map(|list| list.items);
     let claims: Vec<_> = listed.iter().flatten().filter(|item| item.every_minutes.is_some()).cloned().collect();
     let (volumes, outcome) = volumes::take_all(remote, &claims, output).await;
     let Reply { body: taken, mut json, .. } = remote.call_with(TakeBackup { upload: None }, Options::LONG).await?;
@@ -122,8 +122,8 @@ pub async fn now(remote: &Remote, output: Output) -> Result<(), Error> {
 async fn wait_for_images(remote: &Remote) -> Result<(), Error> {
     let mut pace = Pace::slow();
     loop {
-        let count = match remote.call(ListImages::request(String::new())).await {
-            Err(CallError::TooOld { .. } | CallError::Refused { code: 403, .. }) => 0,
+        let count = match remote.call(ListImages { namespace: String::new() }).await {
+            Err(CallError::Refused { code: 403, .. }) => 0,
             reply => reply?.body.awaiting_backup.len(),
         };
         if count == 0 {

@@ -3,88 +3,60 @@
 //! What every cluster in production needs fails, also if it cannot be checked. What depends on the site warns.
 
 use barque_admin::backups::BackupList;
-use barque_admin::call::Reply;
 use barque_admin::checks::{Finding, Report};
 use barque_admin::findings::{Area, Health};
-use barque_admin::messages::{Status, Survival, Teams};
 use barque_admin::remote::Remote;
 use barque_admin::routes::ListBackups;
 use barque_admin::status::ClusterStatus;
-use barque_admin::survival::Safeguards;
-use barque_api::k8s_openapi::jiff::Timestamp;
-use barque_api::world::World;
+use barque_admin::survival::{Safeguards, SurvivalReport, Teams};
 use barque_process::errors::chain;
 
-use super::network;
-use super::old_masters::{self, Certificates};
 use crate::cmd::remedy::{Sentence, relayed, without_connection};
 
-const ASK_AS_ADMIN: &str = "run this as a cluster administrator, against an upgraded master";
-
-const TOO_OLD: &str = "the master runs an older version";
+const ASK_AS_ADMIN: &str = "run this as a cluster administrator";
 
 /// What the masters reported. An `Err` says why something is unknown.
 struct Facts {
     status: ClusterStatus,
-    health: Option<Health>,
+    health: Health,
     survives: bool,
     is_single_endpoint: bool,
-    /// Only from masters that send no `health`.
-    certificates: Option<Certificates>,
     backups: Result<BackupList, String>,
-    safeguards: Option<Safeguards>,
-    teams: Option<Teams>,
-    now: Timestamp,
+    safeguards: Safeguards,
+    teams: Teams,
 }
 
 /// Checks a cluster, given its full status and its response to `/cluster/survive`. Returns the report to print, and
 /// the one for JSON, whose commands have no connection options.
 pub async fn check(
     remote: &Remote,
-    status: Reply<Status>,
-    survival: &Survival,
+    status: ClusterStatus,
+    health: Health,
+    survival: &SurvivalReport,
     is_single_endpoint: bool,
 ) -> (Report, Report) {
-    let Reply { body: Status { mut cluster, health, .. }, json, .. } = status;
-    let (now, mut certificates) = (World::system().now(), None);
-    if health.is_none() {
-        match network::fetch(&json, remote).await {
-            Ok(network) => cluster.problems.extend(network.problems),
-            Err(error) => cluster.problems.push(format!("the Pod network was not checked: {}", chain(&error))),
-        }
-        certificates = old_masters::certificates(remote, &cluster, now).await;
-    }
-    // A master that sends findings has read the bucket for them.
-    let backups = remote.call(ListBackups { bucket: health.is_none() }).await;
+    // The master has read the bucket for its findings.
+    let backups = remote.call(ListBackups { bucket: false }).await;
     let facts = Facts {
-        status: cluster,
+        status,
         health,
-        survives: survival.report.survives,
+        survives: survival.survives,
         is_single_endpoint,
-        certificates,
         backups: backups.map(|reply| reply.body).map_err(|error| chain(&error)),
         safeguards: survival.safeguards,
         teams: survival.teams.clone(),
-        now,
     };
     (judge(&facts), without_connection(|| judge(&facts)))
 }
 
 fn judge(facts: &Facts) -> Report {
     let status = &facts.status;
-    let mut findings = vec![quorum(status), health(status, facts.health.as_ref()), versions(status)];
+    let mut findings = vec![quorum(status), health(status, &facts.health), versions(status)];
     findings.extend([zones(facts.survives), endpoint(facts.is_single_endpoint)]);
     for (check, area, absent, remedy) in OWN_CHECKS {
-        let found = match (&facts.health, &facts.backups) {
-            (Some(health), _) => of_area(check, area, health),
-            (None, _) if area == Area::Certificates => facts.certificates.as_ref().map(certs),
-            (None, Ok(list)) => of_area(check, area, &old_masters::backups(list, facts.now)),
-            (None, Err(why)) => Some(unchecked(check, why)),
-        };
-        findings.push(found.unwrap_or_else(|| Finding::fail(check, absent, remedy)));
+        findings.push(of_area(check, area, &facts.health).unwrap_or_else(|| Finding::fail(check, absent, remedy)));
     }
-    findings.extend(facts.health.as_ref().map(volumes));
-    findings.extend(facts.health.as_ref().map(notifications));
+    findings.extend([volumes(&facts.health), notifications(&facts.health)]);
     findings.push(match facts.backups.as_ref().map(|list| list.recovery_key_id.as_deref()) {
         Ok(Some(id)) => Finding::ok("recovery", format!("the recovery key has the id {id}")),
         Ok(None) => Finding::fail(
@@ -94,11 +66,8 @@ fn judge(facts: &Facts) -> Report {
         ),
         Err(why) => unchecked("recovery", why),
     });
-    match facts.safeguards {
-        Some(it) => findings.extend([at_rest(it), audit(it), auth(it), admission(it), wireguard(it)]),
-        None => findings.push(unchecked("security", TOO_OLD)),
-    }
-    findings.push(teams(facts.teams.as_ref()));
+    findings.extend([at_rest, audit, auth, admission, wireguard].map(|check| check(facts.safeguards)));
+    findings.push(teams(&facts.teams));
     findings.into_iter().collect()
 }
 
@@ -134,18 +103,6 @@ fn advisory(check: &'static str, health: &Health, is_wanted: impl Fn(Area) -> bo
     Some(Finding::warn(check, relayed(&first.problem), relayed(&first.remedy)))
 }
 
-/// Of masters that send no findings. A client behind a load balancer cannot ask each of them, so that only warns.
-fn certs(Certificates { overdue, unchecked }: &Certificates) -> Finding {
-    if !overdue.is_empty() {
-        return Finding::fail("certs", overdue.join("; "), Sentence::new("see `{}`", &["barque cluster certs"]));
-    }
-    if !unchecked.is_empty() {
-        let problem = format!("the certificates of {} were not checked", unchecked.join(", "));
-        return Finding::warn("certs", problem, "run this without --server where all masters are in reach, or upgrade");
-    }
-    Finding::ok("certs", "no certificate is overdue for renewal")
-}
-
 /// A cluster may have other backups of its volumes, so having none of Barque's is only a warning.
 fn volumes(health: &Health) -> Finding {
     let remedy = Sentence::new(
@@ -178,13 +135,13 @@ fn quorum(status: &ClusterStatus) -> Finding {
     Finding::ok("quorum", message)
 }
 
-fn health(status: &ClusterStatus, health: Option<&Health>) -> Finding {
+fn health(status: &ClusterStatus, health: &Health) -> Finding {
     let areas = OWN_CHECKS.iter().map(|(_, area, ..)| *area).chain([Area::VolumeBackups, Area::Notifications]);
-    let elsewhere = areas.clone().flat_map(|area| health.into_iter().flat_map(move |health| health.of(area)));
+    let elsewhere = areas.clone().flat_map(|area| health.of(area));
     let elsewhere: Vec<&String> = elsewhere.map(|it| &it.problem).collect();
     let problems: Vec<&str> = status.problems.iter().filter(|it| !elsewhere.contains(it)).map(String::as_str).collect();
     if problems.is_empty() {
-        let warning = health.and_then(|health| advisory("health", health, |area| areas.clone().all(|it| it != area)));
+        let warning = advisory("health", health, |area| areas.clone().all(|it| it != area));
         return warning.unwrap_or_else(|| Finding::ok("health", "the masters report no problem"));
     }
     Finding::fail("health", relayed(problems.join("; ")), Sentence::new("see `{}`", &["barque cluster status"]))
@@ -266,16 +223,15 @@ fn wireguard(safeguards: Safeguards) -> Finding {
 }
 
 /// A cluster of one team needs none of this, so it fails only once it has a team's namespace.
-fn teams(teams: Option<&Teams>) -> Finding {
+fn teams(teams: &Teams) -> Finding {
     const SHOWN: usize = 5;
     let some = |all: &[String], separator: &str| {
         let more = if all.len() > SHOWN { format!("{separator}and {} more", all.len() - SHOWN) } else { String::new() };
         format!("{}{more}", all[..all.len().min(SHOWN)].join(separator))
     };
-    let Some(teams) = teams else { return Finding::warn("teams", format!("not checked: {TOO_OLD}"), ASK_AS_ADMIN) };
     let (problem, remedy) = if !teams.isolation {
         let problem = "a user of one namespace can take another's host names and ports".to_owned();
-        (problem, Sentence::text("add NamespaceIsolation to admission.enable; see docs/operate/teams.md"))
+        (problem, Sentence::text("remove NamespaceIsolation from admission.disable; see docs/operate/teams.md"))
     } else if !teams.problems.is_empty() {
         (
             relayed(some(&teams.problems, "; ")),
@@ -295,25 +251,11 @@ fn teams(teams: Option<&Teams>) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use barque_admin::network::NetworkStatus;
-    use barque_admin::routes::{GetFullStatus, GetSurvival};
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
-    use crate::cmd::cluster::mock::{master, way_to};
 
-    /// Hourly backups that are just recent enough at noon.
-    fn backup_list() -> Value {
-        let file = |time: &str| json!({"name": "b", "master": "m1", "takenAt": time, "revision": 1, "bytes": 1});
-        let local = [file("2031-01-01T00:00:00Z"), file("2030-01-01T10:00:00Z"), file("2029-01-01T00:00:00Z")];
-        json!({
-            "recoveryKeyId": "k", "problems": [],
-            "masters": [{"name": "m1", "everyMinutes": 60, "directory": "/b", "backups": local}],
-            "bucket": {"location": "s3://b", "backups": [file("2030-01-01T09:30:00Z")]},
-        })
-    }
-
-    /// A cluster that passes every check, at noon.
+    /// A cluster that passes every check.
     fn ready() -> Facts {
         let member = |version: &str, reachable: bool| barque_admin::status::MemberView {
             version: version.to_owned(),
@@ -328,25 +270,21 @@ mod tests {
         let mut health = Health::default();
         health.summary.extend(OWN_CHECKS.map(|(_, area, ..)| (area, "well".to_owned())));
         health.summary.extend([Area::VolumeBackups, Area::Notifications].map(|area| (area, "well".to_owned())));
-        let mut teams = Teams::default();
-        teams.isolation = true;
         Facts {
-            teams: Some(teams),
+            teams: Teams { isolation: true, ..Teams::default() },
             status: serde_json::from_value(status).unwrap(),
-            health: Some(health),
+            health,
             survives: true,
             is_single_endpoint: false,
-            certificates: None,
-            backups: Ok(serde_json::from_value(backup_list()).unwrap()),
-            now: "2030-01-01T12:00:00Z".parse().unwrap(),
-            safeguards: Some(Safeguards {
+            backups: Ok(serde_json::from_value(json!({"recoveryKeyId": "k", "problems": [], "masters": []})).unwrap()),
+            safeguards: Safeguards {
                 encryption_at_rest: true,
                 audit: true,
                 anonymous: false,
                 static_tokens: false,
                 pod_security: true,
                 pod_encryption: true,
-            }),
+            },
         }
     }
 
@@ -359,61 +297,6 @@ mod tests {
         let found = report["findings"].as_array().unwrap().iter().filter(|it| it["level"] != "ok");
         let found = found.map(|it| format!("{} {}", it["level"].as_str().unwrap(), it["check"].as_str().unwrap()));
         assert_eq!(found.collect::<Vec<_>>().join(", "), problems, "{report:#}");
-    }
-
-    /// As `expect`, with masters that send no findings.
-    #[track_caller]
-    fn expect_of_old(problems: &str, change: impl FnOnce(&mut Facts)) {
-        expect(problems, |facts| {
-            facts.health = None;
-            facts.certificates = Some(Certificates { overdue: Vec::new(), unchecked: Vec::new() });
-            change(facts);
-        });
-    }
-
-    #[test]
-    fn the_backups_of_old_masters_must_be_scheduled_recent_and_in_a_bucket() {
-        fn list(facts: &mut Facts) -> &mut BackupList {
-            facts.backups.as_mut().unwrap()
-        }
-        expect_of_old("", |_| {});
-        expect_of_old("fail backups", |it| it.now = "2030-01-01T12:01:00Z".parse().unwrap());
-        expect_of_old("fail backups, fail off-site", |it| it.now = "2030-01-01T12:31:00Z".parse().unwrap());
-        expect_of_old("fail backups, fail off-site", |it| list(it).masters[0].every_minutes = None);
-        expect_of_old("fail backups", |it| list(it).masters[0].backups.clear());
-        expect_of_old("fail off-site", |it| list(it).bucket = None);
-        expect_of_old("fail off-site", |it| list(it).bucket.as_mut().unwrap().error = Some("403".to_owned()));
-    }
-
-    /// Keeps out a checklist that looks at neither certificates nor backups until the masters are upgraded.
-    #[tokio::test]
-    async fn old_masters_are_asked_for_their_certificates_and_backups() {
-        // The mock has one response, so it holds the fields of all routes.
-        let mut response = json!({
-            "certificates": [{"role": "authority", "subject": "ca", "notAfter": "2001-01-01T00:00:00Z"}],
-            "agents": [], "witnesses": [], "keys": [], "signs": true,
-            "survives": true, "zones": [], "membersWithoutZone": [], "nodesWithoutZone": 0,
-        });
-        for part in [json!(ready().status), json!(NetworkStatus::default()), backup_list()] {
-            response.as_object_mut().unwrap().extend(part.as_object().unwrap().clone());
-        }
-        response["masters"][0]["backups"] = json!([]);
-        response["bucket"]["error"] = json!("403");
-        let remote = way_to(&master(200, &response).await);
-        let status = remote.call(GetFullStatus { full: true, bucket: true }).await.unwrap();
-        // Only the Pod network's response can now have a problem.
-        response["problems"] = json!(["n1 has no route"]);
-        let remote = way_to(&master(200, &response).await);
-        let survival = remote.call(GetSurvival {}).await.unwrap().body;
-        let report = check(&remote, status, &survival, false).await.0.to_string();
-        for line in [
-            "FAIL  health    n1 has no route",
-            "FAIL  certs     the CA ca expired at 2001-01-01",
-            "FAIL  backups   there is no backup on the masters",
-            "FAIL  off-site  cannot list s3://b: 403",
-        ] {
-            assert_eq!(report.matches(line).count(), 1, "{line} in\n{report}");
-        }
     }
 
     #[test]
@@ -431,25 +314,25 @@ mod tests {
         for (check, area, ..) in OWN_CHECKS {
             expect(&format!("fail {check}"), |it| {
                 it.status.problems.push("bad".to_owned());
-                it.health.as_mut().unwrap().findings.push(barque_admin::findings::Finding::new(area, "bad", "mend it"));
+                it.health.findings.push(barque_admin::findings::Finding::new(area, "bad", "mend it"));
             });
-            expect(&format!("fail {check}"), |it| drop(it.health.as_mut().unwrap().summary.remove(&area)));
+            expect(&format!("fail {check}"), |it| drop(it.health.summary.remove(&area)));
         }
         expect("fail recovery", |it| it.backups.as_mut().unwrap().recovery_key_id = None);
-        expect("warn volumes", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::VolumeBackups)));
-        expect("warn notify", |it| drop(it.health.as_mut().unwrap().summary.remove(&Area::Notifications)));
+        expect("warn volumes", |it| drop(it.health.summary.remove(&Area::VolumeBackups)));
+        expect("warn notify", |it| drop(it.health.summary.remove(&Area::Notifications)));
         let stale = barque_admin::findings::Finding::new(Area::VolumeBackups, "old", "take one");
-        expect("fail volumes", |it| it.health.as_mut().unwrap().findings.push(stale.clone()));
+        expect("fail volumes", |it| it.health.findings.push(stale.clone()));
     }
 
     #[test]
     fn settings_that_depend_on_the_site_only_warn() {
-        expect("fail at-rest", |it| it.safeguards.as_mut().unwrap().encryption_at_rest = false);
-        expect("fail audit", |it| it.safeguards.as_mut().unwrap().audit = false);
-        expect("warn auth", |it| it.safeguards.as_mut().unwrap().anonymous = true);
-        expect("warn auth", |it| it.safeguards.as_mut().unwrap().static_tokens = true);
-        expect("warn admission", |it| it.safeguards.as_mut().unwrap().pod_security = false);
-        expect("warn wireguard", |it| it.safeguards.as_mut().unwrap().pod_encryption = false);
+        expect("fail at-rest", |it| it.safeguards.encryption_at_rest = false);
+        expect("fail audit", |it| it.safeguards.audit = false);
+        expect("warn auth", |it| it.safeguards.anonymous = true);
+        expect("warn auth", |it| it.safeguards.static_tokens = true);
+        expect("warn admission", |it| it.safeguards.pod_security = false);
+        expect("warn wireguard", |it| it.safeguards.pod_encryption = false);
     }
 
     #[test]
@@ -459,21 +342,16 @@ mod tests {
                 [|it| it.isolation = false, |it| it.problems.push("no quota".to_owned())];
             for change in changes {
                 expect(level, |it| {
-                    it.teams.as_mut().unwrap().count = count;
-                    change(it.teams.as_mut().unwrap());
+                    it.teams.count = count;
+                    change(&mut it.teams);
                 });
             }
         }
-        expect("warn teams", |it| it.teams.as_mut().unwrap().open.push("shop".to_owned()));
-        expect("warn teams", |it| it.teams = None);
+        expect("warn teams", |it| it.teams.open.push("shop".to_owned()));
     }
 
     #[test]
     fn what_cannot_be_checked_does_not_pass() {
-        expect("fail certs", |it| it.health = None);
         expect("fail recovery", |it| it.backups = Err("forbidden".to_owned()));
-        expect_of_old("fail backups, fail off-site, fail recovery", |it| it.backups = Err("forbidden".to_owned()));
-        expect_of_old("warn certs", |it| it.certificates.as_mut().unwrap().unchecked.push("m2".to_owned()));
-        expect("fail security", |it| it.safeguards = None);
     }
 }

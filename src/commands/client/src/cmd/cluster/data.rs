@@ -299,7 +299,7 @@ async fn backup(remote: &Remote, args: BackupArgs, output: Output) -> Result<(),
         return Err(CommandError::OutputTaken);
     }
     let vault = vault(args.encryption_keys.as_deref())?;
-    // Only format 1 can be encrypted here. Older masters ignore the parameter.
+    // Only format 1 can be encrypted here.
     let (rate, format) = (args.rate.unwrap_or(0), if vault.encrypts() { 1 } else { 2 });
     let response = remote.stream(StreamBackup { rate, format }).await?;
     let (pieces, queue) = sync_channel(PIECES_AHEAD);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use barque_admin::call::{CallError, Options, Reply};
 use barque_admin::findings::{Area, Finding, Health, Severity};
-use barque_admin::messages::{CreatedToken, NewMember, Status, TokenRequest, Transferee};
+use barque_admin::messages::{CreatedToken, NewMember, TokenRequest, Transferee};
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{
     AddMember, CreateToken, DeleteToken, GetFullStatus, GetSurvival, ListTokens, PromoteMember, RemoveMember,
@@ -17,16 +17,15 @@ use barque_admin::routes::{
 };
 use barque_admin::status::{ClusterStatus, MemberView, StorageView};
 use barque_admin::survival::{Fate, NEEDS_REGISTRY, SurvivalReport, WorkloadReport, ZoneReport};
-use barque_api::world::World;
 use barque_process::errln;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde::de::Error as _;
+use serde_json::json;
 
 use super::survive::{resources_text, single_endpoint, stateful_pods_text};
 use super::ttl::{MAX_TTL_MINUTES, ttl_minutes};
-use super::{checklist, old_masters, operations, rotate};
+use super::{checklist, operations, rotate};
 use crate::cmd::cluster::network;
 use crate::cmd::output::{Output, bytes, table};
 use crate::cmd::remedy::{Remedy, relayed};
@@ -191,46 +190,27 @@ pub async fn run(args: RemoteArgs, action: MemberAction, output: Output) -> Resu
 }
 
 async fn show_status(remote: &Remote, output: Output, check: bool, applications: bool) -> Result<(), Box<dyn Error>> {
-    let Reply { body: Status { mut cluster, storage, wireguard, health, .. }, mut json, .. } =
-        status(remote, false).await?;
+    let Reply { body: mut cluster, json, .. } = status(remote, false).await?;
     // Of the majority, which a second question might not reach.
     remote.remember(&json);
-    let network = match &health {
-        Some(health) => Some(health.network.clone()),
-        None => {
-            let network = network::add_to(&mut json, remote).await;
-            add_certificates(&mut json, remote, &cluster).await;
-            network
-        }
-    };
-    cluster.problems = Vec::deserialize(&json["problems"])?;
-    let mut text = status_text(&cluster, health.as_ref().map_or(&[], |it| &it.findings));
-    text.extend(storage.map(storage_text));
-    text.extend(network.map(|network| network::text(&network, wireguard)));
-    text.extend(health.as_ref().map(summary_text));
+    let health = required(remote, cluster.health.take())?;
+    let mut text = status_text(&cluster, &health.findings);
+    text.extend(cluster.storage.map(storage_text));
+    text.push_str(&network::text(&health.network, cluster.wireguard));
+    text.push_str(&summary_text(&health));
     output.print(&json, text.trim_end());
-    match (check, cluster.problems.is_empty(), health) {
-        (true, false, _) => Err("the cluster needs attention".into()),
-        (true, true, None) => Err("the cluster could not be checked completely".into()),
-        _ if applications && json.get("applications").is_none() => {
-            Err("the master is too old to check applications".into())
-        }
-        (_, _, Some(health)) if applications && health.applications.iter().any(|it| !it.advisory) => {
-            Err("an application needs attention".into())
-        }
-        _ => Ok(()),
+    if check && !cluster.problems.is_empty() {
+        return Err("the cluster needs attention".into());
     }
+    if applications && health.applications.iter().any(|it| !it.advisory) {
+        return Err("an application needs attention".into());
+    }
+    Ok(())
 }
 
-/// Adds the certificates that expire soon to the status of a master of 0.2.0, and warns of what is not checked.
-async fn add_certificates(status: &mut Value, remote: &Remote, cluster: &ClusterStatus) {
-    let found = old_masters::certificates(remote, cluster, World::system().now()).await;
-    let is_complete = found.as_ref().is_some_and(|it| it.unchecked.is_empty());
-    let unchecked = if is_complete { "backups" } else { "backups and certificates" };
-    errln!("warning: {} is too old to check {unchecked}", cluster.answered_by);
-    if let Some(problems) = status.get_mut("problems").and_then(Value::as_array_mut) {
-        problems.extend(found.into_iter().flat_map(|it| it.overdue).map(Value::from));
-    }
+/// The health in a full status. A response without it must not pass for one without findings.
+fn required(remote: &Remote, health: Option<Health>) -> Result<Health, CallError> {
+    health.ok_or_else(|| remote.malformed(serde_json::Error::missing_field("findings")))
 }
 
 fn summary_text(health: &Health) -> String {
@@ -269,42 +249,39 @@ fn worst_first(findings: &[Finding]) -> Vec<&Finding> {
     sorted
 }
 
-/// The lines below a problem. A master of 0.3.0 sends no severity and no start.
-fn details(Finding { code, remedy, impact, severity, since, advisory, .. }: &Finding) -> String {
+/// The lines below a problem.
+fn details(Finding { remedy, impact, severity, since, advisory, .. }: &Finding) -> String {
     let mut text = relayed(format!("  fix: {remedy}\n"));
     text.extend((!impact.is_empty()).then(|| relayed(format!("  affects: {impact}\n"))));
     text.extend(since.as_ref().map(|since| format!("  {severity}, since {since}\n")));
     if *advisory {
-        let is_always =
-            *severity == Severity::Info || ["MasterCpuShort", "VolumeCopyUndecided"].contains(&code.as_str());
-        let defaults = Remedy::new("barque cluster config defaults", &[]);
-        let until = if is_always { String::new() } else { format!(" until you opt in; see `{defaults}`") };
-        let _ = writeln!(text, "  advisory: --check ignores it{until}");
+        text.push_str("  advisory: --check ignores it\n");
     }
     text
 }
 
 async fn survive(remote: &Remote, output: Output, production: bool) -> Result<(), Box<dyn Error>> {
     let Reply { body: mut survival, mut json, .. } = remote.call(GetSurvival {}).await?;
-    let cluster = status(remote, production).await?;
-    let single = single_endpoint(remote.server(), &cluster.json).await;
-    let mut above = String::from(if cluster.body.cluster.voters == 1 { SINGLE_VOTER } else { "" });
-    if let Some(line) = cluster.body.health.as_ref().and_then(|health| health.summary.get(&Area::Storage)) {
+    let Reply { body: mut cluster, json: status_json, .. } = status(remote, production).await?;
+    let health = required(remote, cluster.health.take())?;
+    let single = single_endpoint(remote.server(), &status_json).await;
+    let mut above = String::from(if cluster.voters == 1 { SINGLE_VOTER } else { "" });
+    if let Some(line) = health.summary.get(&Area::Storage) {
         let _ = writeln!(above, "{line}.");
         json["storage"] = json!(line);
     }
     let (mut below, mut failures) = (String::new(), None);
     if production {
-        let (report, plain) = checklist::check(remote, cluster, &survival, single.is_some()).await;
+        let (report, plain) = checklist::check(remote, cluster, health, &survival, single.is_some()).await;
         below = format!("\nProduction checklist:\n{report}");
         failures = report.failures();
         json["checklist"] = json!(plain);
     }
     if let Some(warnings) = json.get_mut("warnings") {
-        survival.report.warnings.extend(single);
-        *warnings = json!(survival.report.warnings);
+        survival.warnings.extend(single);
+        *warnings = json!(survival.warnings);
     }
-    let text = relayed(above + &survival_text(&survival.report)) + &below;
+    let text = relayed(above + &survival_text(&survival)) + &below;
     output.print(&json, text.trim_end());
     remote.learn().await;
     failures.map_or(Ok(()), |failed| Err(format!("failed checks: {failed}").into()))
@@ -312,18 +289,18 @@ async fn survive(remote: &Remote, output: Output, production: bool) -> Result<()
 
 /// How the cluster is, as somebody sees it who reaches a majority. A master that is
 /// cut off answers, too, and only knows that the others are silent.
-async fn status(remote: &Remote, bucket: bool) -> Result<Reply<Status>, CallError> {
+async fn status(remote: &Remote, bucket: bool) -> Result<Reply<ClusterStatus>, CallError> {
     let request = || GetFullStatus { full: true, bucket };
-    let decides = |status: &Reply<Status>| status.body.cluster.reachable >= status.body.cluster.needed;
+    let decides = |status: &Reply<ClusterStatus>| status.body.reachable >= status.body.needed;
     let first = remote.call(request()).await?;
     if decides(&first) {
         return Ok(first);
     }
-    let silent = first.body.cluster.members.iter().filter(|member| !member.reachable && !member.url.is_empty());
+    let silent = first.body.members.iter().filter(|member| !member.reachable && !member.url.is_empty());
     let others: Vec<Remote> = silent.filter_map(|member| remote.at(&member.url)).collect();
     let told = join_all(others.iter().map(|other| other.call_with(request(), Options::once(OTHERS_PATIENCE)))).await;
     let Some(mut status) = told.into_iter().flatten().find(decides) else { return Ok(first) };
-    let name = &first.body.cluster.answered_by;
+    let name = &first.body.answered_by;
     let problem = format!("{name} serves clients but is partitioned from the other masters");
     let finding = Finding::new(Area::Masters, &problem, format!("run `barque doctor` on {name}"));
     let mut finding = finding.coded("MasterPartitioned", Severity::Warning).about(name);
@@ -333,7 +310,7 @@ async fn status(remote: &Remote, bucket: bool) -> Result<Reply<Status>, CallErro
             list.push(item);
         }
     }
-    status.body.cluster.problems.push(problem);
+    status.body.problems.push(problem);
     if let Some(health) = &mut status.body.health {
         health.findings.push(finding);
     }
@@ -396,7 +373,7 @@ async fn address_for_others(remote: &Remote) -> String {
     }
     // The token exists, so it is printed in any case.
     let Ok(reply) = remote.call(GetFullStatus { full: false, bucket: false }).await else { return own };
-    let mut urls = reply.body.cluster.members.into_iter().filter(|member| member.reachable).map(|member| member.url);
+    let mut urls = reply.body.members.into_iter().filter(|member| member.reachable).map(|member| member.url);
     urls.find(|url| !url.is_empty() && !is_loopback(url)).unwrap_or(own)
 }
 
@@ -554,6 +531,8 @@ fn zone_text(out: &mut String, zone: &ZoneReport) {
 mod tests {
     use std::collections::BTreeMap;
 
+    use serde_json::Value;
+
     use super::*;
     use crate::cmd::cluster::mock::{master, way_to};
 
@@ -621,6 +600,7 @@ mod tests {
             tolerates: 0,
             members: vec![leader, silent],
             problems: vec!["m2 does not answer".to_owned()],
+            ..ClusterStatus::default()
         };
         let text = status_text(&status, &[Finding::new(Area::Masters, "m2 does not answer", "start it")]);
         let lines: Vec<_> = text.lines().collect();
@@ -665,21 +645,13 @@ mod tests {
         assert_eq!(status(&named, false).await.unwrap().json["answeredBy"], "m1");
     }
 
-    /// Keeps out a status that is silent about an expired CA until the masters are upgraded.
     #[tokio::test]
-    async fn the_status_of_an_old_master_has_its_overdue_certificates() {
-        let report = json!({
-            "answeredBy": "m1", "agents": [], "witnesses": [], "keys": [], "signs": true,
-            "certificates": [{"role": "authority", "subject": "ca", "notAfter": "2001-01-01T00:00:00Z"}],
-        });
-        let url = master(200, &report).await;
-        let member = MemberView { name: "m1".to_owned(), url, reachable: true, ..MemberView::default() };
-        let mut told = json!({"clusterId": "c", "answeredBy": "m1", "term": 1, "featureLevel": 4, "voters": 1,
-            "needed": 1, "reachable": 1, "tolerates": 0, "members": [member], "problems": ["first"]});
-        let cluster: ClusterStatus = serde_json::from_value(told.clone()).unwrap();
-        let remote = way_to(&master(200, &told).await);
-        add_certificates(&mut told, &remote, &cluster).await;
-        assert!(told["problems"][1].as_str().unwrap().starts_with("the CA ca expired at 2001-01-01"), "{told}");
+    async fn a_status_without_findings_passes_no_check() {
+        let response = json!({"clusterId": "c", "answeredBy": "m1", "term": 1, "featureLevel": 4, "voters": 1,
+            "needed": 1, "reachable": 1, "tolerates": 0, "members": [], "problems": []});
+        let remote = way_to(&master(200, &response).await);
+        let error = show_status(&remote, Output::Json, true, false).await.unwrap_err().to_string();
+        assert!(error.contains("missing field `findings`"), "{error}");
     }
 
     #[test]
@@ -712,7 +684,7 @@ mod tests {
             members_without_zone: vec!["m9".to_owned()],
             nodes_without_zone: 0,
             warnings: vec![],
-            stateful_pods: vec![],
+            ..SurvivalReport::default()
         };
         let text = survival_text(&report);
         assert!(text.contains("QUORUM LOST: 1 of 3 voters would be left\n  nodes: 1 lost, 1 left"), "{text}");

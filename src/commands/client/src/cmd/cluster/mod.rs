@@ -12,7 +12,6 @@ pub mod members;
 mod mock;
 mod network;
 mod notifications;
-mod old_masters;
 mod operations;
 mod revoke;
 mod rotate;
@@ -23,6 +22,7 @@ mod timeline;
 mod top;
 mod ttl;
 mod upgrade;
+mod version;
 
 use std::error::Error;
 

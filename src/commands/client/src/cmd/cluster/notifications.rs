@@ -38,9 +38,9 @@ pub async fn run(args: RemoteArgs, action: NotificationAction, output: Output) -
     let muted = match action {
         NotificationAction::Test => return test(&remote, output).await,
         NotificationAction::Mute { minutes, reason } => {
-            remote.call(Mute::request(minutes, reason.unwrap_or_default())).await?
+            remote.call(Mute { minutes, reason: reason.unwrap_or_default() }).await?
         }
-        NotificationAction::Unmute => remote.call(Unmute::request()).await?,
+        NotificationAction::Unmute => remote.call(Unmute {}).await?,
     };
     let state = muted.body.until.map_or_else(|| "not muted".to_owned(), |until| format!("muted until {until}"));
     output.print(&muted.json, format!("Notifications are {state}."));
@@ -48,7 +48,7 @@ pub async fn run(args: RemoteArgs, action: NotificationAction, output: Output) -
 }
 
 async fn test(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> {
-    let reply = remote.call(TestNotifications::request()).await?;
+    let reply = remote.call(TestNotifications {}).await?;
     let all = &reply.body.deliveries;
     output.print(&reply.json, all.iter().map(line).collect::<Vec<_>>().join("\n"));
     match all.iter().filter(|it| it.error.is_some()).count() {

@@ -120,7 +120,7 @@ fn table(list: &Revocations) -> String {
         text.push('\n');
     }
     if !list.enforced {
-        text += "! below feature level 3 older masters cannot enforce revocations, and deleted nodes can return\n";
+        text += "! below feature level 3 revocations are not enforced, and deleted nodes can return\n";
     }
     text
 }

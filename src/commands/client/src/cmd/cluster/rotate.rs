@@ -144,13 +144,10 @@ pub async fn whole_ca(connection: &RemoteArgs, output: Output) -> Result<(), Box
 }
 
 fn is_stale_kubeconfig(error: &(dyn Error + 'static)) -> bool {
-    let Some(CallError::Refused { code: 409, message, status }) = error.downcast_ref::<CallError>() else {
+    let Some(CallError::Refused { code: 409, status, .. }) = error.downcast_ref::<CallError>() else {
         return false;
     };
-    match status["details"]["causes"].as_array() {
-        Some(causes) => causes.iter().any(|cause| cause["reason"] == OLD_KUBECONFIG_CAUSE),
-        None => barque_api::legacy::is_old_kubeconfig(message),
-    }
+    status["details"]["causes"].as_array().into_iter().flatten().any(|cause| cause["reason"] == OLD_KUBECONFIG_CAUSE)
 }
 
 /// Waits until every namespace has the CAs that the masters trust.

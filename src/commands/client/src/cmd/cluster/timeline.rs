@@ -73,7 +73,7 @@ pub async fn run(args: TimelineArgs, remote: RemoteArgs, output: Output) -> Resu
         entry.severity >= least && (args.kind.is_empty() || args.kind.contains(&entry.kind.to_string()))
     };
 
-    let request = GetTimeline::request(format_time(since), args.until.map(format_time).unwrap_or_default());
+    let request = GetTimeline { since: format_time(since), until: args.until.map(format_time).unwrap_or_default() };
     let Reply { body, mut json, .. } = Remote::open(&remote)?.call(request).await?;
     if let Some(Value::Array(entries)) = json.get_mut("entries") {
         let mut decoded = body.entries.iter();

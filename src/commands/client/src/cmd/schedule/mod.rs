@@ -159,7 +159,7 @@ pub struct Placement {
 /// When the cluster or a file cannot be read, or makes no sense.
 pub async fn run(args: ScheduleArgs) -> Result<(), ScheduleError> {
     let profiles = match &args.scheduler_config {
-        Some(path) => Arc::new(barque_config::scheduler::read(path)?.profiles),
+        Some(path) => Arc::new(barque_scheduler::config_file::read(path)?.profiles),
         None => Arc::default(),
     };
     match args.action {
@@ -254,12 +254,7 @@ fn show<T: Serialize>(output: Output, value: &T, text: impl Fn(&T) -> String) ->
 async fn fetch(remote: &Remote, paths: &[&str]) -> Result<Vec<Value>, ScheduleError> {
     let mut all = Vec::new();
     for path in paths {
-        let list = match remote.json(Method::GET, path, None).await {
-            Ok(list) => list,
-            // An older cluster may not know the newest kinds.
-            Err(RemoteError::Refused { code: 404, .. }) => continue,
-            Err(error) => return Err(error.into()),
-        };
+        let list = remote.json(Method::GET, path, None).await?;
         // Items of a list do not say what they are.
         let kind = list["kind"].as_str().unwrap_or_default().trim_end_matches("List").to_owned();
         let version = list["apiVersion"].clone();

@@ -33,9 +33,7 @@ pub async fn run(remote: &Remote, proposed: &Move, surge: Option<Object>) -> Res
         // In this order, because the leader deletes the old Pod before it removes the label.
         match (metadata(remote, &new).await?, metadata(remote, &old).await?) {
             (_, None) => return Ok("evicted"),
-            (None, _) => {
-                return Ok("kept: the new Pod was removed; see `kubectl events`, and upgrade masters of 0.3.0");
-            }
+            (None, _) => return Ok("kept: the new Pod was removed; see `kubectl events`"),
             (Some(new), _) if new["labels"][REPLACES].is_null() => return Ok("kept: the workload needs both Pods"),
             _ => {}
         }

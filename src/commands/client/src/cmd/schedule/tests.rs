@@ -1,6 +1,6 @@
 //! Recorded clusters, looked at offline.
 
-use barque_config::SchedulerConfig;
+use barque_scheduler::config_file;
 
 use super::*;
 
@@ -66,7 +66,7 @@ async fn a_pod_of_a_template_is_explained_offline() {
 #[test]
 fn the_defaults_that_kube_scheduler_writes_out_are_ours() {
     let written = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/data/kube-scheduler.yaml");
-    let options = SchedulerConfig { config_file: Some(written) }.options().unwrap();
+    let options = config_file::options(Some(&written)).unwrap();
     assert_eq!(options.profiles, Arc::default());
 }
 
@@ -74,8 +74,7 @@ fn the_defaults_that_kube_scheduler_writes_out_are_ours() {
 #[test]
 fn the_sample_configuration_is_valid() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../cluster-configs/scheduler/packing.yaml");
-    let options = SchedulerConfig { config_file: Some(sample) }.options().unwrap();
+    let options = config_file::options(Some(&sample)).unwrap();
     assert_eq!(options.profiles.position("packing"), Some(1));
-    let missing = SchedulerConfig { config_file: Some("/nowhere".into()) };
-    assert!(missing.options().is_err());
+    assert!(config_file::options(Some(Path::new("/nowhere"))).is_err());
 }

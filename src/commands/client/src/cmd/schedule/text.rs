@@ -96,7 +96,7 @@ pub fn skipped(obstacle: Obstacle) -> String {
         Obstacle::FailedMove => "fix the cause, then remove the ReplicaSet's annotation barque.dev/failed-move",
         Obstacle::Pinned => "remove that field",
         Obstacle::Changing | Obstacle::NotReady => "try again later, or use --evict",
-        _ => "use --evict",
+        Obstacle::Irreplaceable | Obstacle::NoSurge | Obstacle::Budget => "use --evict",
     };
     format!("kept: {obstacle}; {remedy}")
 }

@@ -48,7 +48,7 @@ impl Loss {
 
     /// The cluster was restored, or the volume is being filled: the bucket may have a backup that is not listed.
     fn may_have_other(&self) -> bool {
-        let is_settled = self.backup.is_some() && self.listed.lineage.as_ref().is_some_and(|it| !it.is_provisional);
+        let is_settled = self.backup.is_some() && !self.listed.lineage.is_provisional;
         !is_settled && self.unfinished().is_some()
     }
 
@@ -58,8 +58,7 @@ impl Loss {
 
     /// It holds no data, and its Pods need it.
     fn is_empty(&self) -> bool {
-        self.listed.lineage.as_ref().is_some_and(|it| it.is_anchor)
-            || self.unfinished().is_some_and(|it| it.repository.is_empty())
+        self.listed.lineage.is_anchor || self.unfinished().is_some_and(|it| it.repository.is_empty())
     }
 
     /// The commands of which one lets its restore go on, if that has to ask.
@@ -118,7 +117,7 @@ async fn find_losses(remote: &Remote, node: &str) -> Result<Vec<Loss>, VolumeErr
         None if volumes.is_empty() => return Err(VolumeError::NoNode(node.to_owned())),
         _ => {}
     }
-    let (backups, mut losses) = (claim_backups::fetch_if_served(remote).await?, Vec::new());
+    let (backups, mut losses) = (claim_backups::fetch_if_allowed(remote).await?, Vec::new());
     for volume in volumes {
         let [namespace, name, uid] =
             ["namespace", "name", "uid"].map(|field| volume.text(&["spec", "claimRef", field]));

@@ -17,7 +17,7 @@ pub struct AdoptArgs {
 }
 
 pub async fn run(remote: &Remote, args: &AdoptArgs, output: Output) -> Result<(), VolumeError> {
-    let adoption = remote.call(AdoptCephVolumes::request(args.yes)).await?.body;
+    let adoption = remote.call(AdoptCephVolumes { confirm: args.yes }).await?.body;
     if !adoption.is_needed {
         output.print(&json!(adoption), "There is nothing to adopt: this cluster may already use its Ceph volumes.");
         return Ok(());

@@ -129,9 +129,8 @@ pub fn note_passed_over(list: &ClaimBackupsList, claim: &str, id: Option<&str>) 
 
 /// A backup that is newer than the last verification shares most of its data with those that were read.
 fn verified(item: &ClaimBackups, backup: Option<&VolumeBackup>, now: i64) -> String {
-    let Some((own, of_claim)) = backup.and_then(|it| it.lineage.as_ref()).zip(item.lineage.as_ref()) else {
-        return "-".to_owned();
-    };
+    let Some(own) = backup.and_then(|it| it.lineage.as_ref()) else { return "-".to_owned() };
+    let of_claim = &item.lineage;
     match (own.verified, of_claim.verified.filter(|_| own.folder == of_claim.folder)) {
         (Some(time), _) => format!("{} ago", age(time, now)),
         (None, Some(time)) => format!("earlier ones {} ago", age(time, now)),
@@ -190,9 +189,7 @@ fn text(list: &ClaimBackupsList, is_single: bool, now: i64) -> String {
         notes.extend(
             item.problem.as_ref().map(|problem| relayed(format!("{}/{}: {problem}", item.namespace, item.claim))),
         );
-        notes.extend(
-            item.lineage.as_ref().and_then(|it| it.remedy.as_ref()).map(|remedy| relayed(format!("  Fix: {remedy}"))),
-        );
+        notes.extend(item.lineage.remedy.as_ref().map(|remedy| relayed(format!("  Fix: {remedy}"))));
         let is_asked = item.restore.as_ref().is_some_and(|restore| restore.cause() == Some(Cause::Undecided));
         notes.extend(question(item).filter(|_| !is_asked).map(|it| format!("{it}. A restore has to name one.")));
         notes.extend(passed_over(item).filter(|_| !is_single));

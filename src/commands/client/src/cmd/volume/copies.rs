@@ -66,7 +66,8 @@ pub async fn use_copy(remote: &Remote, args: &UseCopyArgs, output: Output) -> Re
 /// Puts a copy into service. An empty `id` means the one that was in service before.
 pub async fn switch(remote: &Remote, args: &ClaimArgs, id: &str, yes: bool, output: Output) -> Result<(), VolumeError> {
     let (namespace, claim) = (args.namespace(remote), &args.claim);
-    let request = UseVolumeCopy::request(namespace.clone(), claim.clone(), id.to_owned(), yes);
+    let request =
+        UseVolumeCopy { namespace: namespace.clone(), claim: claim.clone(), copy: id.to_owned(), confirm: yes };
     let copy = remote.call(request).await?.body;
     show(&copy, output);
     if !yes {
@@ -85,7 +86,12 @@ pub async fn switch(remote: &Remote, args: &ClaimArgs, id: &str, yes: bool, outp
 pub async fn has_former(remote: &Remote, namespace: &str, claim: &str) -> bool {
     let mut pace = Pace::quick();
     loop {
-        let preview = UseVolumeCopy::request(namespace.to_owned(), claim.to_owned(), String::new(), false);
+        let preview = UseVolumeCopy {
+            namespace: namespace.to_owned(),
+            claim: claim.to_owned(),
+            copy: String::new(),
+            confirm: false,
+        };
         match remote.call(preview).await {
             Err(CallError::Refused { code: 404, .. }) if pace.paused() < REPORT_TIMEOUT => pace.pause().await,
             outcome => return outcome.is_ok(),
@@ -97,7 +103,7 @@ pub async fn wait_for_switch(remote: &Remote, namespace: &str, claim: &str, outp
     output.note("Stopping the Pods, and exchanging the copies; this goes on if the command is interrupted");
     let mut pace = Pace::quick();
     loop {
-        let lineage = claim_backups::poll(remote, namespace, claim, &mut pace).await?.lineage.unwrap_or_default();
+        let lineage = claim_backups::poll(remote, namespace, claim, &mut pace).await?.lineage;
         if !lineage.lacks_current_copy {
             return Ok(());
         }
@@ -109,7 +115,8 @@ pub async fn wait_for_switch(remote: &Remote, namespace: &str, claim: &str, outp
 }
 
 pub async fn delete(remote: &Remote, args: &DeleteCopyArgs, output: Output) -> Result<(), VolumeError> {
-    let request = DeleteVolumeCopy::request(args.id.clone(), args.node.clone().unwrap_or_default(), args.yes);
+    let request =
+        DeleteVolumeCopy { id: args.id.clone(), node: args.node.clone().unwrap_or_default(), confirm: args.yes };
     let copy = remote.call(request).await?.body;
     show(&copy, output);
     if !args.yes {
@@ -119,10 +126,9 @@ pub async fn delete(remote: &Remote, args: &DeleteCopyArgs, output: Output) -> R
     Ok(())
 }
 
-/// `None` if the masters are of an earlier version, or the user may not list them.
+/// `None` if the user may not list them.
 pub async fn fetch(remote: &Remote, output: Output) -> Result<Option<Vec<VolumeCopy>>, VolumeError> {
-    match remote.call(ListVolumeCopies::request()).await {
-        Err(CallError::TooOld { .. }) => Ok(None),
+    match remote.call(ListVolumeCopies {}).await {
         Err(CallError::Refused { code: 403, .. }) => {
             output.note("Copies that are out of service are not shown: that takes `get` on /barque/v1/volume-copies");
             Ok(None)

@@ -64,7 +64,8 @@ pub async fn run(remote: &Remote, args: &ForgetArgs, output: Output) -> Result<(
             let id = item.repository.rsplit('/').next().unwrap_or_default().to_owned();
             let reply = match only {
                 Some(only) => {
-                    let request = DeleteVolumeRepositories::request(namespace, claim, only.to_owned(), id, args.force);
+                    let request =
+                        DeleteVolumeRepositories { namespace, claim, which: only.to_owned(), id, force: args.force };
                     remote.call_with(request, Options::LONG).await?
                 }
                 None => remote.call_with(DeleteVolumeBackups { namespace, claim, id }, Options::LONG).await?,

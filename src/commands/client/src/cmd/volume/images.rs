@@ -35,7 +35,7 @@ fn text(images: &[CephImage]) -> String {
 }
 
 pub async fn run(remote: &Remote, args: &ImagesArgs, output: Output) -> Result<(), VolumeError> {
-    let list = remote.call(ListCephImages::request(args.manifest.clone().unwrap_or_default())).await?.body;
+    let list = remote.call(ListCephImages { image: args.manifest.clone().unwrap_or_default() }).await?.body;
     let Some(wanted) = &args.manifest else {
         output.print(&json!(list), text(&list.items));
         return Ok(());

@@ -25,7 +25,7 @@ pub struct ListArgs {
 
 pub async fn run(remote: &Remote, args: &ListArgs, output: Output) -> Result<(), VolumeError> {
     let mut list = remote.call(ListVolumes {}).await?.body;
-    let backups = claim_backups::fetch_if_served(remote).await?;
+    let backups = claim_backups::fetch_if_allowed(remote).await?;
     let mut others = if args.node.is_none() {
         other_problems(&list.items, &backups, args.namespace.as_deref())
     } else {

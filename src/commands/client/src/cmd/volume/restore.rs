@@ -57,8 +57,7 @@ pub async fn request(
     backup: &str,
     abandon: bool,
 ) -> Result<ClaimBackups, VolumeError> {
-    let mut body = RestoreRequest::default();
-    (body.backup, body.abandon) = (backup.to_owned(), abandon);
+    let body = RestoreRequest { backup: backup.to_owned(), abandon };
     Ok(remote.call(RestoreVolume { namespace: namespace.to_owned(), claim: claim.to_owned(), body }).await?.body)
 }
 
@@ -118,7 +117,7 @@ async fn wait_for_load(remote: &Remote, namespace: &str, claim: &str, output: Ou
         if found.restored.is_none() {
             return Err(VolumeError::Step("the restore was cancelled".to_owned()));
         }
-        let Some(lineage) = found.lineage else { return Ok(()) };
+        let lineage = found.lineage;
         if lineage.load_attempts_left == Some(0) && lineage.loading.is_some() && !lineage.has_fallback {
             let (problem, remedy) = (found.problem.unwrap_or_default(), lineage.remedy.unwrap_or_default());
             return Err(VolumeError::Step(format!("the restore has failed: {problem}\n  Fix: {remedy}")));

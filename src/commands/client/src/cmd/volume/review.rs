@@ -31,8 +31,7 @@ pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Resul
     } else {
         ("the present data", "if the claim's present data is right; older backups then expire again")
     };
-    let behind = lineage
-        .map(|lineage| lineage.undecided)
+    let behind = Some(lineage.undecided)
         .filter(|count| *count > 0)
         .map(|count| format!("a restore has left {count} of its backups behind, which go 30 days after you accept"));
     let found = problem.into_iter().chain(behind).reduce(|problem, behind| format!("{problem}; {behind}"));
@@ -40,20 +39,20 @@ pub async fn accept(remote: &Remote, args: &AcceptArgs, output: Output) -> Resul
     if !args.yes {
         return Err(VolumeError::UnconfirmedAcceptance(effect));
     }
-    let before = remote.call(AcceptVolumeBackups::request(namespace.clone(), claim.clone())).await?.body;
+    let before = remote.call(AcceptVolumeBackups { namespace: namespace.clone(), claim: claim.clone() }).await?.body;
     let result = json!({"namespace": namespace, "claim": claim, "accepted": before.problem});
     output.print(&result, format!("Accepted {accepted} of claim {namespace}/{claim}."));
     Ok(())
 }
 
 async fn verify_one(remote: &Remote, namespace: &str, claim: &str) -> Result<ClaimBackups, VolumeError> {
-    let mut state = remote.call(VerifyVolumeBackups::request(namespace.to_owned(), claim.to_owned())).await?.body;
+    let mut state =
+        remote.call(VerifyVolumeBackups { namespace: namespace.to_owned(), claim: claim.to_owned() }).await?.body;
     let mut pace = Pace::quick();
-    while state.lineage.as_ref().is_some_and(|lineage| lineage.is_verifying) {
+    while state.lineage.is_verifying {
         state = poll(remote, namespace, claim, &mut pace).await?;
     }
-    let lineage = state.lineage.as_ref().ok_or(VolumeError::Interrupted)?;
-    lineage.verification_failure.clone().map_or(Ok(state), |why| Err(VolumeError::Step(why)))
+    state.lineage.verification_failure.clone().map_or(Ok(state), |why| Err(VolumeError::Step(why)))
 }
 
 pub async fn verify(remote: &Remote, args: &ClaimsArgs, output: Output) -> Result<(), VolumeError> {

@@ -15,18 +15,18 @@ mod inventory;
 
 use std::error::Error;
 
+use api::AccessError;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::revocation::Revoke;
 use barque_admin::routes::AddRevocation;
 use barque_api::world::World;
 use clap::Subcommand;
-use serde_json::json;
-
-use crate::cmd::output::Output;
-use api::AccessError;
 use grant::GrantArgs;
 pub use inventory::ID_PREFIX;
 use inventory::{Entry, Grant, Inventory};
+use serde_json::json;
+
+use crate::cmd::output::Output;
 
 /// What `barque cluster access` does.
 #[derive(Debug, Subcommand)]
@@ -91,7 +91,6 @@ async fn revoke_listed(
     if grants.is_empty() && untrusted.is_empty() {
         return Err(AccessError::NoGrant(name.to_owned()));
     }
-    // Expired ones too: on a master of 0.2.0, a connection outlives its certificate.
     for grant in &grants {
         remote.call(AddRevocation { body: Revoke::Certificate { certificate: grant.certificate.clone() } }).await?;
     }

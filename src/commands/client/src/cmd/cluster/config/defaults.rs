@@ -1,159 +1,146 @@
-//! `barque cluster config defaults`: the defaults of new clusters that this one has not opted in to.
+//! `barque cluster config defaults`: what a new cluster has on, and this one has off.
 //!
-//! It reads a master's effective options from `/flagz`, which earlier versions serve too.
+//! No upgrade turns these options on, because they open ports or grant root.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 
 use barque_admin::remote::Remote;
-use barque_config::generations::{self, Feature, Row};
-use serde::Serialize;
+use barque_admin::routes::GetStatus;
 use serde_json::json;
 
 use super::{api, rollout};
-use crate::cmd::cluster::flagz::{self, Flags};
+use crate::cmd::cluster::flagz::Flags;
+use crate::cmd::cluster::version::Release;
 use crate::cmd::output::Output;
 use crate::cmd::remedy::{Remedy, relayed};
 
-const MASTER_FILE: &str = "/etc/barque/server.yaml";
+const UPGRADES: &str = "upgrades.enabled";
+/// Replaces the section `upgrades`, in block or flow style.
+const ALLOW_UPGRADES: &str = "sudo sed -i -e '$a upgrades: {enabled: true}' \
+    -e '/^upgrades:/,/^[^ ]/{/^upgrades:/d;/^ /d}' /etc/barque/server.yaml && \
+    sudo barque server --check --config /etc/barque/server.yaml && sudo systemctl restart barque";
 
-/// A default that the cluster lacks.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
 struct OptIn {
-    feature: Feature,
+    /// `feature` and `generation` identify it in JSON.
+    feature: &'static str,
     generation: u8,
+    option: &'static str,
     change: &'static str,
-    command: String,
-    /// The same command, unless it is for each master.
-    #[serde(skip)]
-    remedy: Option<Remedy>,
-    on_each_master: bool,
+}
+
+const OPT_INS: [OptIn; 4] = [
+    OptIn {
+        feature: "LoadBalancers",
+        generation: 2,
+        option: "loadBalancers.enabled",
+        change: "LoadBalancer Services get addresses from Barque.",
+    },
+    OptIn {
+        feature: "Ingress",
+        generation: 2,
+        option: "ingress.enabled",
+        change: "Traefik serves Ingresses, and takes ports 80 and 443.",
+    },
+    OptIn {
+        feature: "Upgrades",
+        generation: 3,
+        option: UPGRADES,
+        change: "The master, and machines that join through it, allow `barque cluster upgrade`, which runs as root.",
+    },
+    OptIn {
+        feature: "AllAddresses",
+        generation: 7,
+        option: "ports.allAddresses",
+        change: "Ingresses and published ports answer at every address of their nodes, public ones included.",
+    },
+];
+
+impl OptIn {
+    fn is_on(&self, flags: &Flags, release: Release) -> bool {
+        if !flags.is_unset(self.option) {
+            return flags.is_true(self.option);
+        }
+        let has_pool = self.feature == "LoadBalancers" && !flags.is_unset("loadBalancers.pools");
+        // A later master shows the options that `defaults: 2` stands for.
+        has_pool || (release != Release::Current && self.generation == 2 && flags.defaults() >= 2)
+    }
+
+    /// `None` for an option that only a machine's own file can have.
+    fn setting(&self) -> Option<Remedy> {
+        (self.option != UPGRADES).then(|| Remedy::inline("barque cluster config set {}=true", &[self.option]))
+    }
 }
 
 pub async fn run(remote: &Remote, output: Output) -> Result<(), Box<dyn Error>> {
     // This also finds a master that responds.
     let overview = api::overview(remote, api::LATEST).await?;
-    let flags = flagz::read(remote).await?;
-    let defaults = flagz::defaults(&flags)?;
-    let items = missing(defaults, &flags);
-    let wholes: BTreeMap<_, _> =
-        items.iter().map(|it| (it.generation.to_string(), as_a_whole(it.generation))).collect();
-    output.print(&json!({"defaults": defaults, "items": items, "asAWhole": wholes}), describe(&items));
+    let members = remote.call(GetStatus {}).await?.body.members;
+    let flags = Flags::read(remote).await?;
+    let master = members.iter().find(|member| member.name == flags.get("name"));
+    let release = master.and_then(|it| Release::of(&it.version)).ok_or("cannot tell the master's version")?;
+    let off = missing(&flags, release);
+    let item = |it: &&OptIn| {
+        let setting = it.setting().map(|remedy| remedy.plain());
+        json!({
+            "feature": it.feature, "generation": it.generation, "change": it.change,
+            "command": setting.as_deref().unwrap_or(ALLOW_UPGRADES), "onEachMaster": setting.is_none(),
+        })
+    };
+    let items: Vec<_> = off.iter().map(item).collect();
+    let wholes: serde_json::Map<_, _> = off.iter().map(|it| (it.generation.to_string(), json!([]))).collect();
+    output.print(&json!({"defaults": flags.defaults(), "items": items, "asAWhole": wholes}), describe(&off));
     rollout::warn_of_masters(&overview.masters, overview.versions.last().map_or(0, |latest| latest.version));
     Ok(())
 }
 
-/// Whether an option turns a feature on or off, so that its default does not count.
-fn is_chosen(row: &Row, flags: &Flags) -> bool {
-    let has = |option: &str| flags.get(option).is_some_and(|value| value != "[]");
-    let by_another = match row.feature {
-        Feature::ResetConnections => flags.get("failover.avoidDeadNodes").is_some_and(|value| value == "false"),
-        Feature::ReplacePods => has("failover.replaceAfterSeconds"),
-        Feature::LoadBalancers => has("loadBalancers.pools"),
-        Feature::Backups => flags.keys().any(|option| option.starts_with("backup.")),
-        Feature::NamespaceIsolation => flagz::chosen_isolation(flags).is_some(),
-        _ => false,
-    };
-    by_another || row.setting.is_some_and(|(option, _)| has(option))
+fn missing(flags: &Flags, release: Release) -> Vec<&'static OptIn> {
+    OPT_INS.iter().filter(|it| !it.is_on(flags, release)).collect()
 }
 
-fn missing(defaults: u8, flags: &Flags) -> Vec<OptIn> {
-    generations::rows_after(defaults).filter(|row| !is_chosen(row, flags)).map(opt_in).collect()
-}
-
-fn opt_in(row: &Row) -> OptIn {
-    let generation = row.feature.generation();
-    let remedy = row.setting.map(|(option, value)| Remedy::inline("barque cluster config set {}={}", &[option, value]));
-    let command = match &remedy {
-        Some(remedy) => remedy.plain(),
-        None => format!(
-            "sudo sed -i -e '$a defaults: {generation}' -e '/^defaults:/d' {MASTER_FILE} && \
-             sudo barque server --check --config {MASTER_FILE} && sudo systemctl restart barque"
-        ),
-    };
-    OptIn {
-        feature: row.feature,
-        generation,
-        change: row.change,
-        command,
-        remedy,
-        on_each_master: row.setting.is_none(),
+fn describe(off: &[&OptIn]) -> String {
+    if off.is_empty() {
+        return "Nothing is left to opt in to: each option that opens ports or grants root is on.".to_owned();
     }
-}
-
-fn as_a_whole(generation: u8) -> &'static [&'static str] {
-    generations::GENERATIONS.iter().find(|it| it.number == generation).map(|it| it.as_a_whole).unwrap_or_default()
-}
-
-fn describe(items: &[OptIn]) -> String {
-    if items.is_empty() {
-        return "Nothing is left to opt in to: each default is on, or an option overrides it.".to_owned();
-    }
-    let mut lines = vec!["New clusters also have these defaults. Upgrade all masters before you opt in.".to_owned()];
-    for generation in items.chunk_by(|a, b| a.generation == b.generation) {
-        lines.push(format!("\nGeneration {}", generation[0].generation));
-        for together in generation.chunk_by(|a, b| a.command == b.command) {
-            lines.extend(together.iter().map(|item| relayed(format!("  {}", item.change))));
-            if together[0].on_each_master {
-                lines.push("    # On one master at a time. This turns on everything above.".to_owned());
-            }
-            let OptIn { command, remedy, .. } = &together[0];
-            lines.push(format!("    {}", remedy.as_ref().map_or_else(|| command.clone(), Remedy::to_string)));
-        }
-        let changes = as_a_whole(generation[0].generation);
-        if !changes.is_empty() {
-            lines.push("  Once all of these options are set, to true or false:".to_owned());
-            lines.extend(changes.iter().map(|change| relayed(format!("  - {change}"))));
-        }
+    let mut lines = vec!["New clusters also have these options, which open ports or grant root:\n".to_owned()];
+    for opt_in in off {
+        lines.push(relayed(format!("  {}", opt_in.change)));
+        lines.push(opt_in.setting().map_or_else(
+            || format!("    # On one master at a time. Nodes need the same in agent.yaml.\n    {ALLOW_UPGRADES}"),
+            |remedy| format!("    {remedy}"),
+        ));
     }
     lines.join("\n")
 }
 
 #[cfg(test)]
 mod tests {
-    use barque_config::cluster_settings::ClusterSettings;
-    use barque_config::{MasterConfig, overrides};
-
     use super::*;
 
-    fn missing_in(defaults: u8, settings: &ClusterSettings) -> Vec<OptIn> {
-        let mut document = json!({
-            "id": 1, "name": "m1", "dataDir": "/d", "api": {"listen": "0.0.0.0:1"}, "defaults": defaults,
-            "cluster": {"listen": "0.0.0.0:2", "advertise": "m1:2"}, "tls": {"ca": "a", "certificate": "b", "key": "c"},
-        });
-        settings.check().unwrap();
-        settings.underlay(&mut document, std::path::Path::new("/d"));
-        let config = MasterConfig::parse(document).unwrap();
-        config.check().unwrap();
-        missing(defaults, &overrides::flags(&config))
-    }
-
     #[test]
-    fn a_new_cluster_lacks_nothing_and_the_oldest_everything() {
-        assert!(missing_in(4, &ClusterSettings::for_new_cluster()).is_empty());
-        assert_eq!(missing_in(1, &ClusterSettings::default()).len(), generations::rows_after(0).count());
-    }
-
-    #[test]
-    fn only_an_incomplete_generation_says_what_comes_with_it() {
-        for (unset, expected) in [("releases.strict", true), ("teams.wildcardsOwnNames", false)] {
-            let mut settings = ClusterSettings::for_new_cluster();
-            settings.set(unset, json!(null));
-            let text = describe(&missing_in(4, &settings));
-            assert_eq!(text.contains("New teams get"), expected, "{text}");
+    fn only_what_is_off_is_listed() {
+        let all = "ingress.enabled=true loadBalancers.enabled=true ports.allAddresses=true upgrades.enabled=true";
+        for (options, release, expected) in [
+            (all, Release::Current, ""),
+            ("defaults=4", Release::Current, "LoadBalancers Ingress Upgrades AllAddresses"),
+            ("defaults=4", Release::Previous, "Upgrades AllAddresses"),
+            ("defaults=4 ingress.enabled=false upgrades.enabled=true", Release::Previous, "Ingress AllAddresses"),
+            ("loadBalancers.pools=[{}]", Release::Previous, "Ingress Upgrades AllAddresses"),
+        ] {
+            let off = missing(&Flags::default().with(options), release);
+            assert_eq!(off.iter().map(|it| it.feature).collect::<Vec<_>>().join(" "), expected, "{options}");
         }
     }
 
     #[test]
-    fn each_printed_setting_is_valid_and_opts_in_to_its_row_only() {
-        let all = missing_in(1, &ClusterSettings::default());
-        for item in all.iter().filter(|item| !item.on_each_master) {
-            let mut settings = ClusterSettings::default();
-            let assignment = item.command.strip_prefix("barque cluster config set ").unwrap();
+    fn each_printed_setting_is_valid_and_turns_on_its_row_only() {
+        for (opt_in, remedy) in OPT_INS.iter().filter_map(|it| Some((it, it.setting()?.plain()))) {
+            let assignment = remedy.strip_prefix("barque cluster config set ").unwrap();
+            let mut settings = barque_config::cluster_settings::ClusterSettings::default();
             super::super::assign(&mut settings, assignment).unwrap();
-            let others = all.iter().map(|it| it.feature).filter(|it| *it != item.feature);
-            assert!(missing_in(1, &settings).iter().map(|it| it.feature).eq(others), "{assignment}");
+            settings.check().unwrap();
+            let off = missing(&Flags::default().with(assignment), Release::Current);
+            let others = OPT_INS.iter().map(|it| it.feature).filter(|it| *it != opt_in.feature);
+            assert!(off.iter().map(|it| it.feature).eq(others), "{assignment}");
         }
     }
 }

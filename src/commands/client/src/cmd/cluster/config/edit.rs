@@ -22,8 +22,8 @@ pub async fn run(current: &Version, rollout: &Rollout) -> Result<(), SettingsErr
     let failed = |source| FileError { action: "create a directory in", path: std::env::temp_dir(), source };
     let directory = tempfile::Builder::new().prefix("barque-edit-").tempdir().map_err(failed)?;
     let path = directory.path().join("settings.yaml");
-    let is_empty = current.settings == ClusterSettings::default();
-    let text = if is_empty { String::new() } else { serde_yaml::to_string(&current.settings)? };
+    let shown = current.settings.without_retired();
+    let text = if shown == ClusterSettings::default() { String::new() } else { serde_yaml::to_string(&shown)? };
     files::write_secret(&path, format!("{HEADER}{text}").as_bytes())?;
     open_editor(&path).await.map_err(SettingsError::Editor)?;
     let changed = match read(&path) {

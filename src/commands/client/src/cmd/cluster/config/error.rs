@@ -26,8 +26,6 @@ pub enum SettingsError {
     Yaml(#[from] serde_yaml::Error),
     #[error("{0} is not set in the cluster: a master's own file or the default applies")]
     Unset(String),
-    #[error("a master runs a version that does not know `{0}`: upgrade all masters first")]
-    NeedsUpgrade(&'static str),
     #[error("there is no change to undo")]
     NothingToUndo,
     #[error(

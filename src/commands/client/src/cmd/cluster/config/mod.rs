@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::GetSettings;
 use barque_config::cluster_settings::ClusterSettings;
+use barque_config::migrate::RETIRED;
 use barque_input::Problem;
 use barque_process::errln;
 use clap::Subcommand;
@@ -47,7 +48,7 @@ pub enum ConfigAction {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// List the defaults of new clusters that this one has not opted in to.
+    /// List the options that open ports or grant root, and are off in this cluster.
     Defaults,
     /// List who changed which options, and when.
     History,
@@ -93,6 +94,7 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
         ConfigAction::Defaults => defaults::run(&remote, output).await?,
         ConfigAction::History => {
             let versions = api::overview(&remote, GetSettings { history: true, secrets: false }).await?.versions;
+            let versions: Vec<Version> = versions.into_iter().map(shown).collect();
             output.print(&json!({"items": versions}), history(&versions).trim_end());
         }
         ConfigAction::Undo { to, change } => {
@@ -107,9 +109,16 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
     Ok(())
 }
 
+/// Without the retired keys, which are stored only for masters of 0.6.0.
+fn shown(mut version: Version) -> Version {
+    version.settings = version.settings.without_retired();
+    version.changed.retain(|option| !RETIRED.contains(&option.as_str()));
+    version
+}
+
 async fn get(remote: &Remote, option: Option<&str>, show_secrets: bool, output: Output) -> Result<(), SettingsError> {
     let mut overview = api::overview(remote, GetSettings { history: false, secrets: show_secrets }).await?;
-    let latest = overview.versions.pop().unwrap_or_default();
+    let latest = shown(overview.versions.pop().unwrap_or_default());
     let value = match option {
         Some(option) => latest.settings.get(option).cloned().ok_or_else(|| SettingsError::Unset(option.to_owned()))?,
         None => json!(latest.settings),
@@ -175,6 +184,14 @@ mod tests {
         for bad in ["vip", "=1", "vip=[a"] {
             assert!(assign(&mut settings, bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn retired_keys_are_not_shown() {
+        let settings = serde_json::from_value(json!({"traefik": {"strict": true}, "vip": "192.0.2.9"})).unwrap();
+        let changed = vec!["traefik.strict".to_owned(), "vip".to_owned()];
+        let version = shown(Version { settings, changed, ..Version::default() });
+        assert_eq!((json!(version.settings), json!(version.changed)), (json!({"vip": "192.0.2.9"}), json!(["vip"])));
     }
 
     #[test]

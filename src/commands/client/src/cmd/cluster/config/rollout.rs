@@ -8,18 +8,15 @@ use barque_admin::pace::Pace;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{ChangeSettings, ConfirmSettings};
 use barque_admin::settings::{Accepted, CONFIRM_SECONDS, Change, Confirmation, Progress};
-use barque_api::legacy;
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::generations;
 use barque_process::errln;
 use barque_process::errors::chain;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::api::{self, Version};
 use super::error::SettingsError;
-use crate::cmd::cluster::flagz::{self, Flags};
 use crate::cmd::output::Output;
 use crate::cmd::remedy::{Remedy, relayed};
 
@@ -49,49 +46,16 @@ pub struct Rollout {
     pub output: Output,
 }
 
-/// The option of this version that a master refused as unknown. 0.3.0 says so only in its text.
-fn too_new(refusal: &str) -> Option<&'static str> {
-    generations::options_after(0).find(|name| legacy::commands::is_unknown_option(refusal, name))
-}
-
-/// What else changes because `new` completes a generation, or leaves it. `before` has a master's options under `old`.
-fn side_effects(mut before: Flags, old: &ClusterSettings, new: &ClusterSettings) -> Vec<String> {
-    let flag = |(option, value): (String, &Value)| (option, value.to_string());
-    let mut after = before.clone();
-    after.retain(|option, _| old.get(option).is_none());
-    after.extend(new.options().into_iter().map(flag));
-    before.extend(old.options().into_iter().map(flag));
-    let mut warnings = Vec::new();
-    for generation in generations::GENERATIONS.iter().filter(|it| !it.as_a_whole.is_empty()) {
-        let number = generation.number;
-        let head = match (flagz::has_generation(&before, number), flagz::has_generation(&after, number)) {
-            (false, true) => format!("this sets the last option of generation {number}, so these apply too"),
-            (true, false) => format!("this unsets an option of generation {number}, so these no longer apply"),
-            _ => continue,
-        };
-        warnings.push(format!("{head}:\n  - {}", generation.as_a_whole.join("\n  - ")));
-    }
-    warnings
-}
-
 impl Rollout {
-    async fn warn_of_side_effects(&self, old: &ClusterSettings, new: &ClusterSettings) -> Result<(), SettingsError> {
-        let mut options = generations::settings_through(generations::LATEST);
-        if options.all(|(option, _)| old.get(option).is_some() == new.get(option).is_some()) {
-            return Ok(());
-        }
-        let remote = Remote::open(&self.connection)?;
-        // Finds a master that responds.
-        api::overview(&remote, api::LATEST).await?;
-        // Changing the settings needs no right to read a master's own options. Without it, only the cluster's count.
-        for warning in side_effects(flagz::read(&remote).await.unwrap_or_default(), old, new) {
-            errln!("warning: {warning}");
-        }
-        Ok(())
-    }
-
     /// Submits settings if they differ from the current ones, and prints the result.
-    pub async fn change(&self, current: &Version, settings: ClusterSettings, note: &str) -> Result<(), SettingsError> {
+    pub async fn change(
+        &self,
+        current: &Version,
+        mut settings: ClusterSettings,
+        note: &str,
+    ) -> Result<(), SettingsError> {
+        // A master of 0.6.0 would turn off what a retired key stands for, if that were false or left out.
+        settings.follow(&current.settings)?;
         if settings.without_secrets() == current.settings {
             warn_of_masters(
                 &api::overview(&Remote::open(&self.connection)?, api::LATEST).await?.masters,
@@ -100,7 +64,6 @@ impl Rollout {
             self.output.print(&json!({"version": current.version, "changed": []}), "nothing to change");
             return Ok(());
         }
-        self.warn_of_side_effects(&current.settings, &settings).await?;
         let accepted = self.submit(current.version, settings, note).await?;
         warn(&accepted);
         self.wait(&accepted).await?;
@@ -116,8 +79,7 @@ impl Rollout {
         let body = Change { base, settings: json!(settings), note: note.to_owned(), dry_run: self.change.dry_run };
         let accepted = Remote::open(&self.connection)?
             .call(ChangeSettings { skip_checks: self.change.skip_checks.then_some(true), body })
-            .await
-            .map_err(|error| too_new(&chain(&error)).map_or(SettingsError::Call(error), SettingsError::NeedsUpgrade))?
+            .await?
             .body;
         if !accepted.changed.is_empty() {
             let verb = if self.change.dry_run { "would change" } else { "changes" };
@@ -231,33 +193,4 @@ fn remaining(masters: &[Progress], accepted: &Accepted) -> Result<Option<String>
         }
     }
     Ok((!behind.is_empty()).then(|| format!("waiting for {}", behind.join(", "))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_old_master_is_told_from_a_misspelled_option() {
-        let old = "m2 cannot use these settings: notifications: is unknown, or is set only in a machine's own file";
-        assert_eq!(too_new(old), Some("notifications"));
-        assert_eq!(too_new("notifications.receivers: unknown field `receivers`"), None);
-    }
-
-    #[test]
-    fn completing_or_leaving_a_generation_warns_of_wildcards() {
-        let warnings = |own: &[&str], old: &ClusterSettings, new: &ClusterSettings| {
-            let flags = own.iter().map(|&option| (option.to_owned(), "true".to_owned())).collect();
-            side_effects(flags, old, new).concat()
-        };
-        let (none, all) = (ClusterSettings::default(), ClusterSettings::for_new_cluster());
-        let mut most = all.clone();
-        most.set("releases.strict", Value::Null);
-        for text in [warnings(&[], &most, &all), warnings(&["releases.strict"], &none, &most)] {
-            assert!(text.contains("last option of generation 5") && text.contains("wildcard"), "{text}");
-        }
-        assert!(warnings(&["releases.strict"], &all, &most).contains("no longer apply"));
-        assert_eq!(warnings(&[], &none, &most), "");
-        assert_eq!(warnings(&["releases.strict"], &most, &all), "");
-    }
 }

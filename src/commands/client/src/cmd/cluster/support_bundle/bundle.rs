@@ -94,11 +94,11 @@ impl Bundle {
             self.add_summaries(masters, deadline, resource, &mut nodes).await?;
         }
         let (status, timeline, leadership, operations, settings) = tokio::join!(
-            fetch(masters, deadline, || GetFullStatus::request(true, false)),
-            fetch(masters, deadline, || GetTimeline::request(String::new(), String::new())),
-            fetch(masters, deadline, GetLeadership::request),
-            fetch(masters, deadline, ListOperations::request),
-            fetch(masters, deadline, GetSupportSettings::request),
+            fetch(masters, deadline, || GetFullStatus { full: true, bucket: false }),
+            fetch(masters, deadline, || GetTimeline { since: String::new(), until: String::new() }),
+            fetch(masters, deadline, || GetLeadership {}),
+            fetch(masters, deadline, || ListOperations {}),
+            fetch(masters, deadline, || GetSupportSettings {}),
         );
         self.add_reply("status.json", status)?;
         self.add_reply("timeline.json", timeline)?;
@@ -125,7 +125,9 @@ impl Bundle {
     ) -> io::Result<()> {
         let (mut after, mut why) = (String::new(), format!("only the first {MAX_PAGES} pages were collected"));
         for number in 1..=MAX_PAGES {
-            let reply = fetch(masters, deadline, || ListSummaries::request(resource.to_owned(), after.clone())).await;
+            let reply =
+                fetch(masters, deadline, || ListSummaries { resource: resource.to_owned(), after: after.clone() })
+                    .await;
             let page = match reply {
                 Ok(reply) => reply.body,
                 Err(error) => {
@@ -154,7 +156,7 @@ impl Bundle {
         let machines = members.chain(nodes.iter().map(|name| ("nodes", name.as_str())));
         let is_full = &Cell::new(false);
         let requests = machines.map(|(kind, name)| async move {
-            let route = || GetMachineReport::request(kind.to_owned(), name.to_owned(), seconds);
+            let route = || GetMachineReport { kind: kind.to_owned(), name: name.to_owned(), since_seconds: seconds };
             let reply = if is_full.get() { Err(FetchError::Full) } else { fetch(masters, deadline, route).await };
             (kind, name, reply.map(|reply| reply.body))
         });

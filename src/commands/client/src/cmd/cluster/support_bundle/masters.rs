@@ -21,13 +21,12 @@ pub struct Masters(Vec<(Remote, ClusterStatus)>);
 impl Masters {
     pub async fn find(args: &RemoteArgs) -> Result<Self, RemoteError> {
         let remote = Remote::open(args)?;
-        let status =
-            remote.call_with(GetStatus {}, Options::new(PROBE_TIMEOUT, Duration::from_secs(2))).await?.body.cluster;
+        let status = remote.call_with(GetStatus {}, Options::new(PROBE_TIMEOUT, Duration::from_secs(2))).await?.body;
         let urls = status.members.iter().map(|member| &member.url).chain(remote.fallbacks());
         let urls: BTreeSet<&String> = urls.filter(|url| !url.is_empty() && *url != remote.responder()).collect();
         let probes = urls.into_iter().filter_map(|url| remote.at(url)).map(|other| async move {
             let reply = other.call_with(GetStatus {}, Options::once(PROBE_TIMEOUT)).await;
-            reply.map(|reply| (other, reply.body.cluster))
+            reply.map(|reply| (other, reply.body))
         });
         // Behind a load balancer, none of these addresses need be open to the user.
         let mut all: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
@@ -40,7 +39,7 @@ impl Masters {
         &self.0[0].1
     }
 
-    /// The first success, or else the error of the first master that has the route.
+    /// The first success, or else the error of the best informed master.
     pub async fn call<R: Route>(&self, route: impl Fn() -> R) -> Result<Reply<R::Response>, CallError>
     where
         R::Response: DeserializeOwned,
@@ -51,7 +50,7 @@ impl Masters {
                 break;
             }
             let next = master.call_with(route(), CALL).await;
-            if next.is_ok() || matches!(result, Err(CallError::TooOld { .. })) {
+            if next.is_ok() {
                 result = next;
             }
         }

@@ -70,8 +70,6 @@ pub struct Team<'a> {
     pub name: &'a str,
     pub settings: &'a Settings,
     pub present: &'a Present,
-    /// Whether a new team gets load balancers and node ports without a flag.
-    pub grants_ports: bool,
 }
 
 impl Team<'_> {
@@ -85,11 +83,6 @@ impl Team<'_> {
              Pod Security {pod_security}, hosts: {}\nnode ports: {node_ports}\nimage storage: {images}",
             if hosts.is_empty() { "none".to_owned() } else { hosts.join(", ") }
         )
-    }
-
-    /// Whether `grants_ports` makes a difference.
-    pub fn uses_default_ports(&self) -> bool {
-        self.quota() != Self { grants_ports: !self.grants_ports, ..*self }.quota()
     }
 
     /// Those to apply.
@@ -182,8 +175,7 @@ impl Team<'_> {
         let mut hard = json!({});
         if !present.keeps(&present.quota) {
             // A team that has lost its quota may have had no ports. Each HTTP-01 challenge takes a node port.
-            let (balancers, node_ports) =
-                if present.is_team() || !self.grants_ports { ("0", "0") } else { ("5", "30") };
+            let (balancers, node_ports) = if present.is_team() { ("0", "0") } else { ("5", "30") };
             hard = json!({CPU: "4", MEMORY: "8Gi", STORAGE: "50Gi", BALANCERS: balancers, NODE_PORTS: node_ports});
             for (resource, count) in COUNTS {
                 hard[format!("count/{resource}")] = json!(count.to_string());
@@ -254,7 +246,7 @@ mod tests {
     }
 
     fn objects(flags: &str, present: &Present) -> Vec<Value> {
-        Team { name: "shop", settings: &parse(flags), present, grants_ports: true }.objects()
+        Team { name: "shop", settings: &parse(flags), present }.objects()
     }
 
     fn created(flags: &str) -> Present {
@@ -280,18 +272,10 @@ mod tests {
     }
 
     #[test]
-    fn in_an_older_cluster_only_flags_give_ports() {
-        for (flags, present, expected, uses_default) in [
-            ("", Present::default(), ["0", "0"], true),
-            ("--load-balancers 2", Present::default(), ["2", "8"], true),
-            ("--load-balancers 0", Present::default(), ["0", "0"], false),
-            ("--load-balancers 5 --node-ports 30", Present::default(), ["5", "30"], false),
-            ("--cpu 8", created(""), ["5", "30"], false),
-        ] {
-            let team = Team { name: "shop", settings: &parse(flags), present: &present, grants_ports: false };
-            let quota = team.quota();
-            assert_eq!([BALANCERS, NODE_PORTS].map(|key| quota[key].as_str().unwrap()), expected, "{flags}");
-            assert_eq!(team.uses_default_ports(), uses_default, "{flags}");
+    fn a_new_team_gets_ports_unless_a_flag_says_otherwise() {
+        for (flags, expected) in [("", ["5", "30"]), ("--load-balancers 0", ["0", "0"])] {
+            let quota = created(flags).quota;
+            assert_eq!([BALANCERS, NODE_PORTS].map(|key| quota["spec"]["hard"][key].as_str().unwrap()), expected);
         }
     }
 

@@ -6,13 +6,11 @@ mod manifests;
 mod settings;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use barque_admin::call::{CallError, Options};
+use barque_admin::call::CallError;
 use barque_admin::remote::{Remote, RemoteArgs, RemoteError};
+use barque_admin::routes::GetSurvival;
 use barque_admin::routes::releases::Apply;
-use barque_admin::routes::{GetSettings, GetSurvival};
-use barque_config::cluster_settings::ClusterSettings;
 use barque_teams::PLUGIN;
 use barque_teams::advice::PRIORITY_QUOTA;
 use barque_teams::review::NAME;
@@ -27,13 +25,10 @@ use self::settings::Settings;
 use super::access::api::{self, AccessError, RBAC};
 use super::access::grant::{self, GrantArgs};
 use super::access::input::{self, RoleName};
-use super::flagz;
 use crate::cmd::output::Output;
 use crate::cmd::remedy::{Remedy, relayed};
 
 const FIELD_MANAGER: &str = "barque-team";
-/// A dry run works offline, so it asks each master once, and briefly.
-const DRY_RUN: Options<'static> = Options::new(Duration::from_secs(1), Duration::ZERO);
 
 /// What `barque cluster team` does.
 #[derive(Debug, Subcommand)]
@@ -94,10 +89,7 @@ pub enum TeamError {
     Access(#[from] AccessError),
     #[error("the namespace {0} exists; pass --existing to apply these settings to it")]
     Exists(String),
-    #[error(
-        "the masters would not keep teams apart; upgrade them, and add {PLUGIN} to admission.enable \
-         (see docs/operate/teams.md)"
-    )]
+    #[error("the masters would not keep teams apart; add {PLUGIN} to admission.enable (see docs/operate/teams.md)")]
     NoIsolation,
     #[error(
         "the Role {role} also has such a right; remove it with `{remedy}`",
@@ -155,16 +147,13 @@ async fn apply(remote: &Remote, objects: Vec<Value>) -> Result<(), CallError> {
 async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, output: Output) -> Result<(), TeamError> {
     let CreateArgs { name, settings, role, ttl, to, existing, dry_run } = args;
     let present = if dry_run && !existing { Present::default() } else { read(remote, &name).await? };
-    if !dry_run && !remote.call(GetSurvival {}).await?.body.teams.is_some_and(|teams| teams.isolation) {
+    if !dry_run && !remote.call(GetSurvival {}).await?.body.teams.isolation {
         return Err(TeamError::NoIsolation);
     }
     if !present.namespace.is_null() && !existing {
         return Err(TeamError::Exists(name));
     }
-    let mut team = Team { name: &name, settings: &settings, present: &present, grants_ports: true };
-    if team.uses_default_ports() {
-        team.grants_ports = grants_ports(remote, &name, dry_run).await?;
-    }
+    let team = Team { name: &name, settings: &settings, present: &present };
     let (summary, objects) = (team.summary(), team.objects());
     if dry_run {
         let documents: Vec<String> = objects.iter().map(barque_api::yaml::encode_yaml).collect();
@@ -190,43 +179,6 @@ async fn create(remote: &Remote, connection: &RemoteArgs, args: CreateArgs, outp
     apply(remote, objects).await?;
     output.note(summary);
     grant::run(remote, connection, grant, output).await.map_err(|source| TeamError::NoKubeconfig { name, role, source })
-}
-
-/// Decides [`Team::grants_ports`], and says why unless the cluster is known to be new.
-async fn grants_ports(remote: &Remote, name: &str, dry_run: bool) -> Result<bool, CallError> {
-    match cluster_settings(remote, if dry_run { DRY_RUN } else { Options::DEFAULT }).await {
-        Ok(settings) if settings.has_generation(5) => Ok(true),
-        Ok(_) => {
-            // The masters' own files may have the options instead. If that is unknown, the team gets less, and a warning.
-            if let Ok(flags) = flagz::read(remote).await
-                && flagz::has_generation(&flags, 5)
-            {
-                return Ok(true);
-            }
-            barque_process::errln!(
-                "Warning: this cluster lacks the defaults of 0.4.0, so only flags give a team load balancers and \
-                 node ports; for those of newer clusters, run `{}`",
-                Remedy::new("barque cluster team create {} --existing --load-balancers 5 --node-ports 30", &[name])
-            );
-            Ok(false)
-        }
-        // A dry run needs no cluster, and creating a team needs no right to read the settings.
-        Err(error) if dry_run || matches!(error, CallError::Refused { code: 403, .. }) => {
-            barque_process::errln!(
-                "Warning: cannot tell the cluster's defaults ({error}), so the team gets the load balancers and \
-                 node ports of a new cluster; to remove them, run `{}`",
-                Remedy::new("barque cluster team create {} --existing --load-balancers 0", &[name])
-            );
-            Ok(true)
-        }
-        Err(error) => Err(error),
-    }
-}
-
-async fn cluster_settings(remote: &Remote, options: Options<'_>) -> Result<ClusterSettings, CallError> {
-    let mut overview = remote.call_with(GetSettings { history: false, secrets: false }, options).await?.body;
-    let Some(latest) = overview.versions.pop() else { return Ok(ClusterSettings::default()) };
-    serde_json::from_value(latest.settings).map_err(|error| remote.malformed(error))
 }
 
 async fn read(remote: &Remote, name: &str) -> Result<Present, CallError> {

@@ -1,25 +1,29 @@
-//! Reads what a [`Report`] needs. The masters are still old, so it uses only what they serve.
+//! Reads the [`Facts`] of a cluster. The masters are still old, so it uses only what they serve.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::error::Error;
 use std::time::Duration;
 
 use barque_admin::call::{CallError, Options};
-use barque_admin::remote::Remote;
-use barque_admin::routes::releases::{GetRevision, ListReleases};
+use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::{GetStatus, escape};
-use barque_api::Object;
+use barque_admin::status::MemberView;
 use barque_api::validation::Fields as _;
+use barque_api::{Object, crd, traefik};
 use barque_process::errors::chain;
-use barque_teams::NAMESPACES;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::changes::VOLUMES;
-use super::report::Report;
-use crate::cmd::cluster::flagz;
+use super::changes::{CHANGES, Scope};
+use super::facts::{Facts, Member, NODES};
+use super::routes;
+use crate::cmd::cluster::flagz::Flags;
+use crate::cmd::cluster::version::Release;
 
 const PAGE_SIZE: usize = 250;
+/// An interrupted upgrade may have left the only master restarting.
+const STATUS: Options<'static> = Options::new(Duration::from_secs(15), Duration::from_secs(30));
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,98 +34,116 @@ struct Page {
     items: Vec<Map<String, Value>>,
 }
 
-/// What fails, or is left after `timeout`, is reported as unchecked.
-pub async fn run(remote: &Remote, timeout: Duration) -> Report {
-    let mut report = Report::default();
-    match tokio::time::timeout(timeout, gather(remote, &mut report)).await {
-        Ok(outcome) => note(&mut report, "what the upgrade changes", outcome),
-        Err(_) => report.skip("all objects", format!("it took over {} s; raise --timeout", timeout.as_secs())),
-    }
-    report
+pub struct Preflight<'a> {
+    pub remote: &'a Remote,
+    /// For reaching the other masters.
+    pub connection: &'a RemoteArgs,
+    /// The machines of `--skip`.
+    pub skipped: &'a [String],
 }
 
-fn note(report: &mut Report, what: &str, outcome: Result<(), CallError>) {
-    if let Err(error) = outcome {
-        report.skip(what, chain(&error));
-    }
-}
-
-async fn gather(remote: &Remote, report: &mut Report) -> Result<(), CallError> {
-    for member in remote.call(GetStatus {}).await?.body.cluster.members {
-        report.add_version(&format!("master {}", member.name), &member.version);
-    }
-    let add_node = |node: Object| {
-        // Other Nodes have no agent.
-        if let Some((_, version)) = node.text(&["status", "nodeInfo", "kubeletVersion"]).split_once("-barque.") {
-            report.add_version(&format!("node {}", node.name()), version);
+impl Preflight<'_> {
+    /// What fails, or is left after `timeout`, is recorded as unchecked.
+    pub async fn run(&self, timeout: Duration) -> Facts {
+        let mut facts = Facts::default();
+        match tokio::time::timeout(timeout, self.gather(&mut facts)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => facts.skip("what the upgrade changes", chain(&error)),
+            Err(_) => facts.skip("all objects", format!("it took over {} s; raise --timeout", timeout.as_secs())),
         }
-    };
-    let outcome = list(remote, "nodes", "", add_node).await;
-    note(report, "the nodes' versions", outcome);
-    let flags = flagz::read(remote).await.map_err(|error| chain(&*error));
-    if let Err(why) = &flags {
-        report.skip("whether the cluster's options rule out a change", why);
+        facts
     }
-    report.select(flags.as_ref().ok());
 
-    let mut resources = Vec::from_iter(report.resources());
-    if resources.is_empty() && !report.needs_members() {
-        return Ok(());
-    }
-    inspect(remote, report, NAMESPACES, "").await;
-    let outcome = check_rights(remote, report).await;
-    note(report, "whether you see all releases", outcome);
-    let namespaces: Vec<String> = report.namespaces.keys().cloned().collect();
-    for namespace in &namespaces {
-        let outcome = read_releases(remote, report, namespace).await;
-        note(report, &format!("the releases in {namespace}"), outcome);
-    }
-    resources.sort_by_key(|storage| *storage != VOLUMES);
-    for storage in &resources {
-        inspect(remote, report, storage, "").await;
-    }
-    if report.needs_members() {
-        // One by one, so that Secrets outside of releases are not read.
-        let others: Vec<_> = report.members.keys().filter(|it| !resources.contains(&it[0].as_str())).cloned().collect();
-        for [storage, namespace, name] in others {
-            let place = if namespace.is_empty() { String::new() } else { format!(",metadata.namespace={namespace}") };
-            inspect(remote, report, &storage, &format!("metadata.name={name}{place}")).await;
+    async fn gather(&self, facts: &mut Facts) -> Result<(), CallError> {
+        let masters = self.remote.call_with(GetStatus {}, STATUS).await?.body.members;
+        facts.members.extend(masters.iter().map(|master| Member {
+            is_agent: false,
+            name: master.name.clone(),
+            version: master.version.clone(),
+            is_up: master.reachable,
+            is_skipped: self.skipped.contains(&master.name),
+        }));
+        self.read(facts, NODES, "").await;
+        let agents: Vec<Member> = facts.list(NODES).filter_map(|node| Member::of_node(&node, self.skipped)).collect();
+        facts.members.extend(agents);
+        let unknown: Vec<String> =
+            facts.members.iter().filter(|it| it.release().is_none()).map(Member::label).collect();
+        for member in unknown {
+            facts.skip(&member, "it does not respond, or its version is unknown");
         }
-    }
-    Ok(())
-}
+        self.read_options(facts, &masters).await;
+        if !facts.old_masters.is_empty() {
+            self.read_one(facts, routes::DEPLOYMENTS, traefik::NAMESPACE, routes::NAME).await;
+        }
 
-/// Masters leave out the releases whose objects a user may not read, and do not say so.
-async fn check_rights(remote: &Remote, report: &mut Report) -> Result<(), CallError> {
-    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-        "spec": {"resourceAttributes": {"verb": "get", "group": "*", "resource": "*"}}});
-    let review = remote.json_with(Method::POST, path, Some(&review), Options::DEFAULT.repeatable()).await?;
-    if !review["status"].flag("allowed") {
-        report.skip("all releases", "you may not read every object");
-    }
-    Ok(())
-}
-
-async fn read_releases(remote: &Remote, report: &mut Report, namespace: &str) -> Result<(), CallError> {
-    let revisions = remote.call(ListReleases { namespace: namespace.to_owned() }).await?.body.items;
-    let newest: BTreeMap<String, u64> = revisions.into_iter().map(|it| (it.id.name, it.id.revision)).collect();
-    for (name, revision) in newest {
-        let route = GetRevision { namespace: namespace.to_owned(), name: name.clone(), revision };
-        match remote.call(route).await?.body.objects {
-            Some(objects) => {
-                let keys = objects.into_iter().map(|it| [it.storage, it.namespace, it.name]);
-                report.members.extend(keys.map(|key| (key, name.clone())));
+        let mut resources = BTreeSet::new();
+        for change in CHANGES.iter().filter(|change| (change.when)(facts)) {
+            if let Scope::Breaks { reads, .. } = change.scope {
+                resources.extend(reads.iter().copied());
             }
-            None => report.skip("releases", "the master is too old to name their objects"),
+        }
+        for storage in resources {
+            self.read(facts, storage, "").await;
+        }
+        if routes::is_lenient(facts) {
+            self.read_traefik_resources(facts).await;
+        }
+        Ok(())
+    }
+
+    /// Of each master that runs the previous release. A witness serves no clients, and runs no controllers.
+    async fn read_options(&self, facts: &mut Facts, members: &[MemberView]) {
+        let is_old = |member: &&MemberView| Release::of(&member.version) == Some(Release::Previous);
+        for master in members.iter().filter(is_old).filter(|member| member.role != "witness") {
+            match self.options_of(master).await {
+                Ok(flags) => facts.old_masters.push(flags),
+                Err(error) => {
+                    let why = format!("{}; run this on a master, which reaches the others", chain(&*error));
+                    facts.skip(&format!("the options of master {}", master.name), why);
+                }
+            }
         }
     }
-    Ok(())
-}
 
-async fn inspect(remote: &Remote, report: &mut Report, storage: &str, fields: &str) {
-    let outcome = list(remote, storage, fields, |object| report.inspect(storage, object)).await;
-    note(report, storage, outcome);
+    async fn options_of(&self, master: &MemberView) -> Result<Flags, Box<dyn Error>> {
+        // The kubeconfig's address may be the only way to this master, as through a tunnel.
+        if let Ok(flags) = Flags::read(self.remote).await
+            && flags.get("name") == master.name
+        {
+            return Ok(flags);
+        }
+        let direct = Remote::open(&RemoteArgs { server: Some(master.url.clone()), ..self.connection.clone() })?;
+        let flags = Flags::read(&direct).await?;
+        if flags.get("name") == master.name { Ok(flags) } else { Err("another master has its address".into()) }
+    }
+
+    async fn read_traefik_resources(&self, facts: &mut Facts) {
+        for name in traefik::RESOURCES {
+            self.read_one(facts, crd::STORAGE, "", name).await;
+        }
+        for storage in routes::defined(facts) {
+            self.read(facts, storage, "").await;
+        }
+        // One by one, so that no other Secret is read.
+        for (namespace, name) in routes::secrets(facts) {
+            // Such a name is no Secret's, and would change the selector.
+            if !name.contains([',', '=', '\\']) {
+                self.read_one(facts, "secrets", &namespace, &name).await;
+            }
+        }
+    }
+
+    /// Adds an object if it exists.
+    async fn read_one(&self, facts: &mut Facts, storage: &str, namespace: &str, name: &str) {
+        let place = if namespace.is_empty() { String::new() } else { format!(",metadata.namespace={namespace}") };
+        self.read(facts, storage, &format!("metadata.name={name}{place}")).await;
+    }
+
+    async fn read(&self, facts: &mut Facts, storage: &str, fields: &str) {
+        if let Err(error) = list(self.remote, storage, fields, |object| facts.add(storage, &object)).await {
+            facts.skip(storage, chain(&error));
+        }
+    }
 }
 
 /// Visits the objects that match a field selector, and holds one page at a time.

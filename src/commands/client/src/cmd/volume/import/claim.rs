@@ -67,21 +67,18 @@ async fn preview(remote: &Remote, manifest: &Object) -> Result<Object, ImportErr
 /// Changes nothing, and returns the node on which all these claims of one namespace can be filled. The namespace need
 /// not exist yet. Fails with [`ImportError::HasVolume`] for a claim that may have data.
 pub(crate) async fn check(remote: &Remote, claims: &[Wanted], placement: &Placement) -> Result<String, ImportError> {
-    let mut plan = ImportPlan::default();
     let selected = claims.iter().find_map(|wanted| wanted.claim.annotation(SELECTED_NODE));
-    plan.node = placement.node.as_deref().or(selected).map(str::to_owned);
-    plan.allowed.clone_from(&placement.allowed);
+    let node = placement.node.as_deref().or(selected).map(str::to_owned);
+    let mut plan = ImportPlan { claims: Vec::new(), node, allowed: placement.allowed.clone() };
     for wanted in claims {
         let claim = match find_empty(remote, &wanted.claim).await? {
             Some(stored) => stored,
             None => preview(remote, &wanted.claim).await?,
         };
-        let mut planned = PlannedClaim::default();
-        (planned.claim, planned.bytes) = (claim.0, wanted.bytes);
-        plan.claims.push(planned);
+        plan.claims.push(PlannedClaim { claim: claim.0, bytes: wanted.bytes });
     }
     let namespace = claims.first().map_or(remote.namespace(), |wanted| wanted.claim.namespace());
-    Ok(remote.call(CheckVolumeImport::request(namespace.to_owned(), plan)).await?.body.node)
+    Ok(remote.call(CheckVolumeImport { namespace: namespace.to_owned(), body: plan }).await?.body.node)
 }
 
 /// Records the next attempt in the claim, or creates it with the first. Also says whether an import has created it.

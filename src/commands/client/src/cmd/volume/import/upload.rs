@@ -40,8 +40,8 @@ impl Write for Chunks {
 }
 
 async fn write(remote: &Remote, held: &Held, offset: u64, chunk: Bytes) -> Result<ImportProgress, ImportError> {
-    let [namespace, name, uid] = [held.claim.namespace(), held.claim.name(), held.claim.uid()].map(str::to_owned);
-    let request = WriteVolumeImport::request(namespace, name, uid, held.import.attempt, offset, Raw(chunk));
+    let [namespace, claim, uid] = [held.claim.namespace(), held.claim.name(), held.claim.uid()].map(str::to_owned);
+    let request = WriteVolumeImport { namespace, claim, uid, attempt: held.import.attempt, offset, body: Raw(chunk) };
     Ok(remote.call_with(request, OPTIONS).await?.body)
 }
 
