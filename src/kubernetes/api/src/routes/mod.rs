@@ -120,14 +120,6 @@ macro_rules! routes {
                 $(#[doc = "The request's body."] pub body: $body,)?
             }
 
-            impl $name {
-                /// A request with these parameters. Other crates need this for a `#[non_exhaustive]` route.
-                #[allow(dead_code)]
-                pub fn request($($field: $kind,)* $(body: $body)?) -> Self {
-                    Self { $($field,)* $(body: std::convert::identity::<$body>(body))? }
-                }
-            }
-
             impl $crate::routes::Route for $name {
                 type Response = $response;
                 const SPEC: &'static $crate::routes::Spec = &$crate::routes::Spec {

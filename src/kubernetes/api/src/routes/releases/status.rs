@@ -1,7 +1,6 @@
 //! What `barque ps` and the console say of a release. Pure.
 //!
-//! A master computes it for [`GetReleaseStatus`](super::GetReleaseStatus). With a master that lacks that route,
-//! the command reads the same objects and computes it here too.
+//! A master computes it for [`GetReleaseStatus`](super::GetReleaseStatus).
 
 mod addresses;
 mod loopback;

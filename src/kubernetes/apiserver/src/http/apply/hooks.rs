@@ -103,7 +103,8 @@ impl Api {
             return Err(StatusError::bad_request("output needs a run that has failed"));
         }
         let request = call.writer("PatchOptions", true)?;
-        self.pipeline.report_hooks_with(&request, &release, runs, output.as_ref()).await?;
+        self.pipeline.report_hooks(&request, &release, runs, output.as_ref()).await?;
+        // Commands of 0.6.0 read `keepsOutput`.
         self.plain_document(call, &if output.is_some() { json!({"keepsOutput": true}) } else { json!({}) })
     }
 }

@@ -75,18 +75,9 @@ pub fn is_repeat(next: &Hooks, previous: &Hooks) -> bool {
 }
 
 impl Pipeline {
-    /// Records outcomes of a revision's hooks. The caller has authorized the request.
+    /// Records outcomes of a revision's hooks, and the `output` of a failed one, which stays while any run counts as
+    /// failed. The caller has authorized the request.
     pub async fn report_hooks(
-        &self,
-        request: &RequestContext,
-        release: &Release,
-        runs: Vec<Run>,
-    ) -> Result<(), StatusError> {
-        self.report_hooks_with(request, release, runs, None).await
-    }
-
-    /// As [`Self::report_hooks`], with the `output` of a failed one. That stays while any run counts as failed.
-    pub async fn report_hooks_with(
         &self,
         request: &RequestContext,
         release: &Release,
