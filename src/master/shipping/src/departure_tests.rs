@@ -15,9 +15,9 @@ fn put(snapshot: &mut Snapshot, resource: &str, value: Value) {
 
 #[test]
 fn a_drain_waits_only_for_a_last_copy_that_can_be_handed_over() {
-    let config = Blob::new("a".repeat(64).parse().unwrap(), 1);
+    let config = Blob { digest: "a".repeat(64).parse().unwrap(), size: 1 };
     let name = Name::new("shop", "web", &config.digest).unwrap();
-    let contents = Contents::new(name.clone(), "linux/amd64".to_owned(), config, Vec::new());
+    let contents = Contents { name: name.clone(), platform: "linux/amd64".to_owned(), config, layers: Vec::new() };
     let image = Image::new(NewImage::new(contents, String::new(), String::new()));
     for (holders, others, case, expected) in [
         ("leaving", "ready", "", (true, true)),

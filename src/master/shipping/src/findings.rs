@@ -159,9 +159,9 @@ mod tests {
 
     #[test]
     fn a_finding_tells_the_cause_and_only_a_lasting_loss_stops_a_rollback() {
-        let config = Blob::new("a".repeat(64).parse().unwrap(), 1);
+        let config = Blob { digest: "a".repeat(64).parse().unwrap(), size: 1 };
         let name = Name::new("shop", "web", &config.digest).unwrap();
-        let contents = Contents::new(name.clone(), "linux/amd64".to_owned(), config, Vec::new());
+        let contents = Contents { name: name.clone(), platform: "linux/amd64".to_owned(), config, layers: Vec::new() };
         let image = Image::new(NewImage::new(contents, String::new(), "make ship".to_owned()));
         for (resource, holder, short_since, expected, counts, can_roll_back) in [
             ("deployments.apps", Some("a"), Some(301), "", (0, 0), true),

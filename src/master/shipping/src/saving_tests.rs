@@ -42,9 +42,9 @@ fn the_pins_of_pinned_workloads_are_wanted() {
 fn an_image_is_not_saved_in_a_bucket_that_lacks_it() {
     use barque_images::shipped::{Blob, Contents, Name};
 
-    let config = Blob::new("a".repeat(64).parse().unwrap(), 1);
+    let config = Blob { digest: "a".repeat(64).parse().unwrap(), size: 1 };
     let name = Name::new("shop", "web", &config.digest).unwrap();
-    let contents = Contents::new(name, "linux/amd64".to_owned(), config, Vec::new());
+    let contents = Contents { name, platform: "linux/amd64".to_owned(), config, layers: Vec::new() };
     let sent = barque_admin::images::NewImage::new(contents, String::new(), String::new());
     let (images, mut memory) = ([Image { is_uploaded: true, is_saved: true, ..Image::new(sent) }], Memory::default());
     assert!(memory.is_overstated(&images));

@@ -27,9 +27,10 @@ fn minute(minute: i64) -> Timestamp {
 
 /// It has 10 bytes of its own, shares 100 with all others, and was shipped at minute 0.
 fn image(number: u64, holders: &str) -> Image {
-    let blob = |number: u64, size| Blob::new(format!("{number:04x}").repeat(16).parse().unwrap(), size);
+    let blob = |number: u64, size| Blob { digest: format!("{number:04x}").repeat(16).parse().unwrap(), size };
     let name = Name::new("shop", "web", &blob(number, 10).digest).unwrap();
-    let contents = Contents::new(name, "linux/amd64".to_owned(), blob(number, 10), vec![blob(0, 100)]);
+    let contents =
+        Contents { name, platform: "linux/amd64".to_owned(), config: blob(number, 10), layers: vec![blob(0, 100)] };
     let new = Image::new(NewImage::new(contents, String::new(), String::new()));
     Image { attempt: number, is_uploaded: true, holders: set(holders), ..new }
 }

@@ -85,7 +85,7 @@ impl Saved {
             files.insert(layer.clone(), entries.find(path)?);
         }
         let section = entries.find(&manifest.config)?;
-        let blob = Blob::new(digest.clone(), section.size);
+        let blob = Blob { digest: digest.clone(), size: section.size };
         files.insert(digest, section);
         Ok(Self { blob, config, files })
     }

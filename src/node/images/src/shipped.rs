@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     fn blob(digit: &str, size: u64) -> Blob {
-        Blob::new(digit.repeat(64).parse().expect("a digest"), size)
+        Blob { digest: digit.repeat(64).parse().expect("a digest"), size }
     }
 
     #[test]
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_name_belongs_to_one_configuration_and_a_file_counts_once() {
         let name = Name::new("shop", "web", &blob("a", 1).digest).expect("valid");
-        let image = |config, layers| Contents::new(name.clone(), "linux/amd64".into(), config, layers);
+        let image = |config, layers| Contents { name: name.clone(), platform: "linux/amd64".into(), config, layers };
         let valid = image(blob("a", 1), vec![blob("b", 10), blob("b", 10)]);
         assert_eq!((valid.check(), valid.size()), (Ok(()), 11));
         assert!(image(blob("c", 1), vec![]).check().is_err());

@@ -141,7 +141,7 @@ impl Verified {
         let hashed = rehash(MultiGzDecoder::new(&mut self).take(limit.saturating_add(1)));
         match hashed {
             Ok(hashed) if hashed.length > limit => Err(Invalid::Contents("it is too large when unpacked").into()),
-            Ok(hashed) => Ok(Some(Blob::new(hashed.digest(), hashed.length))),
+            Ok(hashed) => Ok(Some(Blob { digest: hashed.digest(), size: hashed.length })),
             Err(error) if GZIP_ERRORS.contains(&error.kind()) => {
                 // Only its end shows whether the disk is at fault, and not the sender.
                 io::copy(&mut self, &mut io::sink())?;

@@ -19,7 +19,7 @@ fn new_depot() -> (tempfile::TempDir, Depot) {
 fn image(namespace: &str, layers: &[&str]) -> Contents {
     let config = blob(&config(layers));
     let name = Name::new(namespace, "web", &config.digest).unwrap();
-    Contents::new(name, "linux/amd64".into(), config, layers.iter().copied().map(blob).collect())
+    Contents { name, platform: "linux/amd64".into(), config, layers: layers.iter().copied().map(blob).collect() }
 }
 
 fn stored(depot: &Depot, content: &str) -> BlobFile {
@@ -52,7 +52,7 @@ async fn ship(depot: &Depot, layers: &[&str]) -> Name {
 
 /// Uploads these files as the layers of an image, and returns how many files the depot asked for.
 async fn upload_as(depot: &Depot, namespace: &str, layers: &[&str], files: &[&[u8]]) -> (Name, usize) {
-    let describe = |file: &[u8]| Blob::new(Digest::of(Sha256::new_with_prefix(file)), file.len() as u64);
+    let describe = |file: &[u8]| Blob { digest: Digest::of(Sha256::new_with_prefix(file)), size: file.len() as u64 };
     let contents = Contents { layers: files.iter().copied().map(describe).collect(), ..image(namespace, layers) };
     let (json, missing) = (config(layers), prepare(depot, &contents).await.unwrap());
     for (digest, _) in &missing {

@@ -81,7 +81,8 @@ impl Cluster for Fake {
     async fn deliver(&self, name: &Name) -> Result<(), Error> {
         self.deliveries.fetch_add(1, SeqCst);
         let depot = Depot::new(&self.dir);
-        let contents = Contents::new(name.clone(), self.platform().into(), file(), Vec::new());
+        let contents =
+            Contents { name: name.clone(), platform: self.platform().into(), config: file(), layers: Vec::new() };
         depot.prepare(contents, Space::UNLIMITED).await.unwrap();
         depot.write(name, file().digest, 0, config(&[]).into(), false, Space::UNLIMITED).await.unwrap();
         depot.commit(name).await.unwrap();

@@ -95,7 +95,7 @@ pub fn layout(contents: &Contents, unpacked: &[Blob], files: Vec<(&Digest, u64, 
         "config": describe("config.v1+json", &contents.config),
         "layers": layers.collect::<Vec<_>>(),
     }))?;
-    let blob = Blob::new(Digest::of(Sha256::new_with_prefix(&image)), image.len() as u64);
+    let blob = Blob { digest: Digest::of(Sha256::new_with_prefix(&image)), size: image.len() as u64 };
     let mut descriptor = describe("manifest.v1+json", &blob);
     descriptor["annotations"] = json!({"io.containerd.image.name": contents.name});
     let manifest = Manifest {

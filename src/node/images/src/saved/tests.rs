@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 pub fn blob(content: &str) -> Blob {
-    Blob::new(Digest::of(Sha256::new_with_prefix(content)), content.len() as u64)
+    Blob { digest: Digest::of(Sha256::new_with_prefix(content)), size: content.len() as u64 }
 }
 
 pub fn config(layers: &[&str]) -> String {

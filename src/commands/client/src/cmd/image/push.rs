@@ -172,7 +172,7 @@ fn assemble(received: Received, claimed: &BTreeMap<Digest, u64>, platform: &str)
     if manifest.layers.len() != diff_ids.len() || !manifest.layers.iter().zip(diff_ids).all(is_usable) {
         return Err(PushError::Layer);
     }
-    let blob = |file: &Descriptor| Blob::new(file.digest.clone(), file.size);
+    let blob = |file: &Descriptor| Blob { digest: file.digest.clone(), size: file.size };
     Ok(Pushed { config: blob(&manifest.config), layers: manifest.layers.iter().map(blob).collect(), files })
 }
 
@@ -211,8 +211,8 @@ mod tests {
     #[test]
     fn a_push_has_one_image_of_the_platform_with_layers_that_a_node_can_check() {
         let (own, attestation) = (("amd64", "tar+gzip", "new"), ("unknown", "json", "absent"));
-        assert_eq!(layers(&[attestation, own]).unwrap(), [Blob::new(digest_of(b"new"), 3)]);
-        assert_eq!(layers(&[("amd64", "tar", "known")]).unwrap(), [Blob::new(digest_of(b"known"), 5)]);
+        assert_eq!(layers(&[attestation, own]).unwrap(), [Blob { digest: digest_of(b"new"), size: 3 }]);
+        assert_eq!(layers(&[("amd64", "tar", "known")]).unwrap(), [Blob { digest: digest_of(b"known"), size: 5 }]);
         assert!(matches!(layers(&[attestation]), Err(PushError::Images(0))));
         assert!(matches!(layers(&[own, own]), Err(PushError::Images(2))));
         for image in [("amd64", "tar+zstd", "new"), ("amd64", "tar+gzip", "absent")] {

@@ -331,11 +331,12 @@ mod tests {
 
     #[test]
     fn a_second_encoding_is_used_unless_only_the_first_is_on_a_node() {
-        let blob = Blob::new(digest_of(b"file"), 4);
+        let blob = Blob { digest: digest_of(b"file"), size: 4 };
         let second = other_repository("web", std::slice::from_ref(&blob));
         let record = |repository: &str, is_held: bool| {
             let name = Name::new("shop", repository, &blob.digest).unwrap();
-            let contents = Contents::new(name, "linux/amd64".into(), blob.clone(), vec![blob.clone()]);
+            let contents =
+                Contents { name, platform: "linux/amd64".into(), config: blob.clone(), layers: vec![blob.clone()] };
             let image = NewImage::new(contents, String::new(), String::new());
             let mut record = ShippedImage::new(image, String::new(), String::new());
             record.nodes.extend(is_held.then(|| "n1".to_owned()));

@@ -31,7 +31,12 @@ impl<'a> Source<'a> {
         let local = self.local;
         if let Some(Pushed { config, layers, .. }) = &self.pushed {
             let name = Name::new(namespace, &local.repository, &config.digest)?;
-            return Ok(Contents::new(name, local.platform.clone(), config.clone(), layers.clone()));
+            return Ok(Contents {
+                name,
+                platform: local.platform.clone(),
+                config: config.clone(),
+                layers: layers.clone(),
+            });
         }
         let saved = self.saved().await?;
         let name = Name::new(namespace, &local.repository, &saved.config().digest)?;
@@ -39,9 +44,9 @@ impl<'a> Source<'a> {
             let mut layers = Vec::new();
             for digest in saved.layers() {
                 let size = known.get(digest).copied().map_or_else(|| saved.size(digest), Ok)?;
-                layers.push(Blob::new(digest.clone(), size));
+                layers.push(Blob { digest: digest.clone(), size });
             }
-            Ok(Contents::new(name, saved.platform().to_owned(), saved.config(), layers))
+            Ok(Contents { name, platform: saved.platform().to_owned(), config: saved.config(), layers })
         })
         .await
     }
