@@ -50,9 +50,10 @@ mod tests {
     #[test]
     fn only_a_common_base_is_not_unpacked_again() {
         let id = |digit: &str| format!("sha256:{}", digit.repeat(64));
-        let blob = |digit: &str, size: u64| Blob::new(id(digit).parse().unwrap(), size);
+        let blob = |digit: &str, size: u64| Blob { digest: id(digit).parse().unwrap(), size };
         let name = Name::new("shop", "web", &blob("c", 1).digest).unwrap();
-        let image = Contents::new(name, "linux/amd64".into(), blob("c", 1), vec![blob("a", 100), blob("b", 10)]);
+        let layers = vec![blob("a", 100), blob("b", 10)];
+        let image = Contents { name, platform: "linux/amd64".into(), config: blob("c", 1), layers };
         let unpacked = [blob("d", 300), blob("b", 10)];
         assert_eq!([0, 1].map(|shared| for_load(&image, &unpacked, shared)), [421, 21]);
     }
