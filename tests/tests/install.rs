@@ -3,9 +3,8 @@
 use barque_tests::docker;
 use barque_tests::hosts::Role;
 use barque_tests::markdown::Page;
-use serde_json::{Value, json};
-
 use barque_tests::site::{KUBECTL, Site, assert_has};
+use serde_json::{Value, json};
 
 /// What a reset must leave as it was before the installation.
 const TRACES: &str = "docker ps -aq; ip -o address | awk '!/docker0|fe80/ {print $2, $4}'; ip route; ls /sys/class/net
@@ -67,8 +66,9 @@ async fn only_choices_are_written(site: &Site) {
     assert_eq!(master["podNetworks"], json!({"backend": "vxlan", "clusterCidrs": ["10.244.0.0/16"]}));
     assert_eq!(master["services"], json!({"clusterIpRange": "10.96.0.0/16"}));
     let node = site.config("h2", "/etc/barque-agent/agent.yaml").await;
-    assert_eq!(node["mountNamespaces"], true);
-    for default in [&master["timings"], &master["admission"], &node["maxPods"], &node["runtime"]] {
+    for default in
+        [&master["timings"], &master["admission"], &node["maxPods"], &node["runtime"], &node["mountNamespaces"]]
+    {
         assert_eq!(default, &Value::Null);
     }
 }

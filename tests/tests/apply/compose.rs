@@ -61,6 +61,7 @@ async fn projects_are_updated_safely() {
     suite.case("replaced jobs", the_job_of_a_changed_task_goes_with_its_revision(&cluster)).await;
     suite.case("open ports", an_apply_names_the_ports_and_routes_that_stay_open(&cluster)).await;
     suite.case("failed migration", a_failed_migration_leaves_the_old_version_and_is_retried(&cluster)).await;
+    suite.case("earlier service", a_service_of_an_earlier_release_follows_its_file(&cluster)).await;
     suite.finish();
 }
 
@@ -157,4 +158,26 @@ async fn a_failed_migration_leaves_the_old_version_and_is_retried(cluster: &Clus
     // This one needs the volume, so the transaction creates it.
     let (is_applied, stderr) = deploy(4, "0", &["uploads:/uploads"]).await;
     assert!(is_applied && !stderr.contains("runs first"), "{stderr}");
+}
+
+/// Keeps out a service that stays without its `init` and `host-gateway`, and with its typos, until its next image.
+async fn a_service_of_an_earlier_release_follows_its_file(cluster: &Cluster) {
+    let (client, path) = (cluster.client(), "/apis/apps/v1/namespaces/earlier/deployments/web");
+    let deploy = async |mut web: Value| {
+        (web["image"], web["restart"]) = (json!("web:1"), json!("always"));
+        apply_compose(cluster, &json!({"name": "earlier", "services": {"web": web}}), &["--skip-image-check"]).await
+    };
+    let (is_applied, stderr) = deploy(json!({})).await;
+    assert!(is_applied, "{stderr}");
+    // Up to 0.5.0, no workload had this record.
+    let unrecorded = json!({"metadata": {"annotations": {"barque.dev/unknown-keys": null}}});
+    let _ = client.patch(path, "merge", &unrecorded).await.unwrap().expect(200);
+
+    let (is_applied, stderr) = deploy(json!({"read_olny": true})).await;
+    assert!(!is_applied && stderr.contains("read_olny"), "{stderr}");
+    let (is_applied, stderr) = deploy(json!({"init": true, "extra_hosts": ["host.test:host-gateway"]})).await;
+    assert!(is_applied, "{stderr}");
+    let web = client.get(path).await.unwrap().expect(200).json();
+    let annotations = &web["spec"]["template"]["metadata"]["annotations"];
+    assert_eq!([&annotations["barque.dev/init"], &annotations["barque.dev/host-gateway"]], ["web", "host.test"]);
 }

@@ -102,6 +102,8 @@ async fn check(master: &Master, created: Created) {
     a_policy_for_pods_applies_to_a_deployments_pods(client, &guest).await;
     an_apply_restarts_what_reads_a_changed_config_map(client).await;
     a_read_write_once_claim_stays_on_one_node(client).await;
+    let enforces_sizes = |class: &Value| class["metadata"]["annotations"]["barque.dev/enforce-size"] == "true";
+    await_object(client, "/apis/storage.k8s.io/v1/storageclasses/node-local", "enforces sizes", enforces_sizes).await;
     a_scheduled_backup_opens_with_the_recovery_key(master).await;
     if created.networking {
         a_restricted_route_is_guarded(client).await;
