@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::GetSettings;
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::migrate::RETIRED;
+use barque_config::migrate::{IMPLIED, RETIRED};
 use barque_input::Problem;
 use barque_process::errln;
 use clap::Subcommand;
@@ -99,7 +99,10 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
         }
         ConfigAction::Undo { to, change } => {
             let versions = api::overview(&remote, GetSettings { history: true, secrets: false }).await?.versions;
-            let (current, earlier) = undo_target(&versions, to)?;
+            let (current, mut earlier) = undo_target(&versions, to)?;
+            for option in keep_implied(&mut earlier.settings, &current.settings) {
+                errln!("warning: {option} keeps its value, because version {} does not set it", earlier.version);
+            }
             rollout(change).change(current, earlier.settings, &format!("undo to version {}", earlier.version)).await?;
         }
         ConfigAction::Import { file, keep_cluster_values, change } => {
@@ -160,6 +163,19 @@ fn undo_target(versions: &[Version], to: Option<u64>) -> Result<(&Version, Versi
     Ok((current, target))
 }
 
+/// Gives the options of [`IMPLIED`] that `earlier` lacks their current value, and names them. Whether they were on
+/// depended on the masters' files, and a guess would open a port or take the ingress add-on away.
+fn keep_implied(earlier: &mut ClusterSettings, current: &ClusterSettings) -> Vec<&'static str> {
+    let mut kept = Vec::new();
+    for option in IMPLIED {
+        if let (None, Some(value)) = (earlier.get(option), current.get(option)) {
+            earlier.set(option, value.clone());
+            kept.push(option);
+        }
+    }
+    kept
+}
+
 fn history(versions: &[Version]) -> String {
     let mut rows = vec![["VERSION", "TIME", "USER", "ACTION", "OPTIONS"].map(str::to_owned).to_vec()];
     for it in versions {
@@ -192,6 +208,15 @@ mod tests {
         let changed = vec!["traefik.strict".to_owned(), "vip".to_owned()];
         let version = shown(Version { settings, changed, ..Version::default() });
         assert_eq!((json!(version.settings), json!(version.changed)), (json!({"vip": "192.0.2.9"}), json!(["vip"])));
+    }
+
+    #[test]
+    fn an_undo_opens_no_port_that_no_version_asked_for() {
+        let (mut earlier, mut current) = (ClusterSettings::default(), ClusterSettings::default());
+        assign(&mut current, "ingress.enabled=false").unwrap();
+        assert_eq!(keep_implied(&mut earlier, &current), ["ingress.enabled"]);
+        earlier.follow(&current).unwrap();
+        assert_eq!(json!(earlier), json!({"ingress": {"enabled": false}}));
     }
 
     #[test]

@@ -276,7 +276,11 @@ pub const CHANGES: &[Change] = &[
         "ImagePins",
         |facts| is_unset(facts, "images.pinComposeProjects"),
         Sentence::text("A Compose project's next apply pins its images, which restarts its services."),
-        decline(&["barque cluster config set images.pinComposeProjects=false"]),
+        Sentence::new(
+            "first upgrade every copy of the command, also in CI, because an old one runs the project's Jobs again; \
+             to decline, run `{}`",
+            &["barque cluster config set images.pinComposeProjects=false"],
+        ),
     ),
     informs(
         "NoSandboxes",
@@ -292,10 +296,11 @@ pub const CHANGES: &[Change] = &[
         |facts| facts.any_master(|flags| !flags.is_true("releases.strict")),
         Sentence::text(
             "An apply restarts the workloads whose configuration it changes, refuses a port that is taken, and fails \
-             if its Services, Ingresses or claims do not work. A hook that 0.3.0 applied runs once more.",
+             if its Services, Ingresses or claims do not work. A pre-upgrade hook that 0.3.0 applied runs at each change.",
         ),
         Sentence::text(
-            "make such hooks safe to repeat; the annotation barque.dev/restart-on-change: \"false\" spares a workload",
+            "to spare a workload, annotate it with barque.dev/restart-on-change=false; \
+             to run such a hook only when it changes itself, replace helm.sh/hook with barque.dev/run-first=true",
         ),
     ),
     informs(
