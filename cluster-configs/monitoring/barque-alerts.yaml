@@ -103,8 +103,7 @@ groups:
           summary: "The storage quota is exceeded: writes that add data are refused"
           action: "Stop the client that fills the store and delete its objects; writes resume without a restart."
       - alert: BarqueBackupFails
-        # Masters of 0.3.0 have only the counter.
-        expr: barque_backup_failing{job="barque"} == 1 or (increase(barque_backup_failures_total{job="barque"}[15m]) > 5 unless barque_backup_failing{job="barque"})
+        expr: barque_backup_failing{job="barque"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
