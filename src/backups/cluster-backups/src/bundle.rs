@@ -37,7 +37,7 @@ pub fn collect(config: &ServerConfig) -> Result<Bundle, FileError> {
     let front_proxy_ca = config.front_proxy.as_ref().map(|front| front.ca.as_path());
     let settings = portable(config.document());
     Ok(Bundle {
-        ca: files::read_text(&config.tls.ca)?,
+        ca: barque_pki::read_pem(&config.tls.ca)?,
         ca_key: read(config.authority_key().as_deref())?,
         front_proxy_ca: read(front_proxy_ca)?,
         front_proxy_ca_key: read(front_proxy_ca.and_then(authority_key).as_deref())?,

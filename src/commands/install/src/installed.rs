@@ -61,7 +61,8 @@ impl Installed {
 
     /// The cluster's CA bundle, PEM.
     pub(crate) fn ca(&self) -> Option<String> {
-        files::read_text(self.master.as_ref().map(|it| &it.tls.ca).or(self.node.as_ref().map(|it| &it.tls.ca))?).ok()
+        barque_pki::read_pem(self.master.as_ref().map(|it| &it.tls.ca).or(self.node.as_ref().map(|it| &it.tls.ca))?)
+            .ok()
     }
 
     /// The cluster ports (`host:port`) of the masters that this machine's files name.

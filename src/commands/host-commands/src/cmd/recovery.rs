@@ -152,7 +152,7 @@ async fn others(
     members: &[Member],
     force: bool,
 ) -> Result<Epoch, CommandFailure> {
-    let ca = files::read_text(&config.tls.ca).map_err(CommandError::from)?;
+    let ca = barque_pki::read_pem(&config.tls.ca).map_err(CommandError::from)?;
     let mut options = options.clone();
     options.peers.extend(members.iter().filter(|it| config.members.is_empty() && it.id != options.id).cloned());
     match running_master(&options, &ca).await {

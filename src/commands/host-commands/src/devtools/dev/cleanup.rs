@@ -10,7 +10,7 @@ use std::time::Duration;
 use barque_admin::pace::Pace;
 use barque_process::pidfile::{self, PidFile};
 use barque_process::run::SpawnUnbounded as _;
-use barque_process::{errln, errors, files};
+use barque_process::{errln, errors};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
@@ -85,7 +85,7 @@ async fn sweep(dir: &Path, local_docker: bool) -> Result<(), DevError> {
     if !local_docker {
         return Ok(());
     }
-    let cluster_id = barque_pki::cluster_id(&files::read_text(&dir.join("pki/ca.crt"))?);
+    let cluster_id = barque_pki::cluster_id(&barque_pki::read_pem(&dir.join("pki/ca.crt"))?);
     remove_containers(DOCKER_SOCKET, &cluster_id).await;
     for agent in members.iter().filter(|path| is_agent(path)) {
         barque_agent::services::dns::stop(agent);
