@@ -17,7 +17,7 @@ TEST_WRAPPER = $(or $(RUSTC_WRAPPER),$(if $(DEBUG_BUILD),$(CURDIR)/tests/tools/u
 CASES := few
 test-all: CASES := all
 
-MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address node::namespaces::
+MIXED_TESTS := upgrade::masters_and_agents network::migration:: reach::a_bridge_address node::namespaces:: releases::preflight::
 
 define prepare_nextest
 @$(call need,python3)

@@ -29,7 +29,6 @@ const TANGLED: &[&str] = &[
     "src/kubernetes/cel",
     "src/node/network",
     "src/node/node-plugins",
-    "src/node/watchdog",
     "src/workloads/controllers",
     "src/workloads/scheduler",
     "src/workloads/sessions",

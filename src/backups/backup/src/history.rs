@@ -2,7 +2,7 @@
 //! cluster before it has ended or goes on elsewhere. So a cluster writes only below its own epoch in the bucket, and
 //! reads only below those that are listed here.
 
-use barque_settings::S3Config;
+use barque_config::S3Config;
 use barque_store::tables::{DecodeError, Table, registry};
 use barque_store::{Op, Snapshot};
 use serde::{Deserialize, Serialize};

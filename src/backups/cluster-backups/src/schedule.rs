@@ -9,10 +9,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_config::S3Config;
 use barque_model::member::MemberRole;
 use barque_process::errors::chain;
 use barque_raft::MemberStatus;
-use barque_settings::S3Config;
 use barque_store::{MasterId, Store, StoreError};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};

@@ -50,7 +50,7 @@ pub enum Command {
     #[command(name = barque_network::dns::process::SUBCOMMAND, hide = true)]
     DnsServer(DnsServerArgs),
     /// Hold the watchdog device for fencing. Started by the agent.
-    #[command(name = barque_watchdog::SUBCOMMAND, hide = true)]
+    #[command(name = barque_agent::watchdog::SUBCOMMAND, hide = true)]
     Watchdog(WatchdogArgs),
     /// Manage a CA and its certificates manually.
     Certs(CertsArgs),

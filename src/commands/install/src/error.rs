@@ -164,7 +164,7 @@ pub enum Error {
     #[error(transparent)]
     Remote(#[from] barque_admin::remote::RemoteError),
     #[error(transparent)]
-    Agent(#[from] barque_settings::AgentError),
+    Agent(#[from] barque_config::AgentError),
     #[error("cannot remove the Pod network")]
     Network(#[from] barque_network::NetworkError),
 }

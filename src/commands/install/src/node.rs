@@ -11,11 +11,11 @@ use barque_admin::pace::Pace;
 use barque_admin::paths::NODE_CONFIG;
 use barque_admin::routes::JoinNode;
 use barque_agent::Options;
-use barque_eviction::shutdown::ShutdownOptions;
+use barque_agent::eviction::shutdown::ShutdownOptions;
+use barque_config::UpgradesConfig;
 use barque_node_client::Tls;
 use barque_pki::{CertificatePaths, Subject};
 use barque_process::{errln, files, outln};
-use barque_settings::UpgradesConfig;
 use tokio::time::Instant;
 
 use crate::addresses::{Reach, add_name};

@@ -1,7 +1,7 @@
 //! The shape of the receivers file.
 
 use barque_admin::findings::Severity;
-use barque_settings::ConfigError;
+use barque_config::ConfigError;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

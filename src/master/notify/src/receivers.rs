@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use barque_admin::findings::Severity;
 use barque_api::world::World;
+use barque_config::Source;
 use barque_input::{Problem, from_value};
 use barque_outbound::{OutboundError, client_also_trusting, read_ca_file};
-use barque_settings::Source;
 use reqwest::{Client, Method};
 use serde_json::json;
 

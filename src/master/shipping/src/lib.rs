@@ -34,7 +34,7 @@ use std::sync::{Arc, Weak};
 
 use barque_api::{Reason, StatusError};
 use barque_apiserver::Router;
-use barque_config::{ImagesConfig, ServerConfig};
+use barque_config::{ImagesConfig, S3Config, ServerConfig};
 use barque_images::shipped::Name;
 use barque_master_core::connections::Pool;
 use barque_master_core::nodes::NodeStreams;
@@ -42,7 +42,6 @@ use barque_pipeline::pipeline::{Consistency, Pipeline};
 use barque_process::errors::chain;
 use barque_raft::RaftStore;
 use barque_runtime::Duty;
-use barque_settings::S3Config;
 use barque_store::{Op, Precondition};
 
 pub use crate::copies::Copies;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use barque_api::world::World;
 use barque_api::{machine, names};
+use barque_config::AgentError;
 use barque_node_client::masters::Masters;
 use barque_node_client::renewal;
-use barque_settings::AgentError;
 use barque_support::{Collector, Role};
 use barque_upgrade::Upgrader;
 use barque_upgrade::rpc::UpgradeService;

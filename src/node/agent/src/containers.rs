@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::World;
-use barque_settings::AgentError;
+use barque_config::AgentError;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest};

@@ -18,10 +18,10 @@ use std::path::PathBuf;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::networks::Network;
 use barque_api::world::World;
+use barque_config::AgentError;
 use barque_images::keyring::Credentials;
 use barque_network::attachments;
 use barque_process::errors::chain;
-use barque_settings::AgentError;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{

@@ -23,6 +23,7 @@ mod dial;
 pub mod docker;
 mod endpoints;
 pub mod engine;
+pub mod eviction;
 mod fencing;
 mod frozen;
 mod hash;
@@ -59,6 +60,7 @@ mod test_certificates;
 mod threads;
 pub mod tokens;
 pub mod volumes;
+pub mod watchdog;
 
 pub use agent::{Agent, docker_available, docker_host_address, remove_cluster_containers};
 pub use engine::namespaces::pods_with_mounted_namespaces;

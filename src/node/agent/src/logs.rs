@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use barque_config::AgentError;
 use barque_node_client::Tls;
 use barque_node_client::allowed_masters::AllowedMasters;
 use barque_node_client::masters::Masters;
@@ -14,7 +15,6 @@ use barque_proto::v1::agent_user_exec_server::{AgentUserExec, AgentUserExecServe
 use barque_proto::v1::{
     ExecInput, LogsChunk, LogsRequest, PortInput, PortOutput, UserExecInput, exec_input, port_input,
 };
-use barque_settings::AgentError;
 use futures::{Stream, StreamExt as _};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;

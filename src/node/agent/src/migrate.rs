@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use barque_settings::AgentError;
+use barque_config::AgentError;
 use serde_json::Value;
 
 use crate::pods::model::Desired;

@@ -13,10 +13,10 @@ use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Tim
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_volumes;
 use barque_api::quantity::Quantity as Amount;
-use barque_eviction::signals::Signal;
 use barque_network::addresses::DIAL_OUT;
 use procfs::{Current as _, Meminfo};
 
+use crate::eviction::signals::Signal;
 use crate::options::Options;
 use crate::quantity;
 use crate::volumes::node_volumes::directory;

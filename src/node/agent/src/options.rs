@@ -6,18 +6,19 @@ use std::path::{Path, PathBuf};
 
 use barque_api::quantity::Quantity;
 use barque_api::sysctls::namespace;
-use barque_eviction::images::ImageGcOptions;
-use barque_eviction::shutdown::ShutdownOptions;
-use barque_eviction::thresholds::EvictionOptions;
+use barque_config::{AgentError, ConfigError, LogConfig, Source, UpgradesConfig, check_provider_id};
 use barque_images::ImageOptions;
 use barque_input::{Problem, from_value};
 use barque_network::addresses::can_be_external;
 use barque_network::external::ExternalTraffic;
 use barque_node_client::Tls;
-use barque_settings::{AgentError, ConfigError, LogConfig, Source, UpgradesConfig, check_provider_id};
-use barque_watchdog::{FencingOptions, Policy};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::eviction::images::ImageGcOptions;
+use crate::eviction::shutdown::ShutdownOptions;
+use crate::eviction::thresholds::EvictionOptions;
+use crate::watchdog::{FencingOptions, Policy};
 
 /// The default of [`Options::sessions_per_connection`].
 pub const SESSIONS_PER_CONNECTION: u16 = 100;

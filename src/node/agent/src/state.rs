@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_config::AgentError;
 use barque_model::json::{mask_reserved, unmask_reserved};
-use barque_settings::AgentError;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;

@@ -8,8 +8,8 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use barque_config::AgentError;
 use barque_process::files::write_secret;
-use barque_settings::AgentError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;

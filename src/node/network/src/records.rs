@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use barque_model::k8s_openapi::api::core::v1::Node;
-use barque_model::pod_network::{Settings, WireGuard};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

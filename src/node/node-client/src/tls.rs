@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use barque_config::AgentError;
 use barque_pki::handshake::Verifier;
-use barque_settings::AgentError;
 use serde::{Deserialize, Serialize};
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 

@@ -4,10 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use barque_config::AgentError;
 use barque_proto::v1::relay_client::RelayClient;
 use barque_proto::v1::tunnel_input::Kind;
 use barque_proto::v1::{TunnelInput, TunnelOutput};
-use barque_settings::AgentError;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio_stream::{Stream, StreamExt};

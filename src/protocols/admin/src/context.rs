@@ -7,10 +7,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use barque_config::{ConfigError, Source};
 use barque_outbound::kubeconfig::{Kubeconfig, Selected};
 use barque_process::errors::chain;
 use barque_process::{errln, files};
-use barque_settings::{ConfigError, Source};
 
 use crate::document::masters_of;
 use crate::masters::Masters;

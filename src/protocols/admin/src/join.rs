@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use barque_model::member::MemberRole;
-use barque_settings::{
+use barque_config::{
     ConfigError, FailoverConfig, IngressConfig, LoadBalancersConfig, PodNetworksConfig, ServicesConfig, VolumesConfig,
     WireGuardConfig,
 };
+use barque_model::member::MemberRole;
 use serde::{Deserialize, Serialize};
 
 /// The version of the join protocol, which a joining member sends as the parameter `defaults`. A master refuses a

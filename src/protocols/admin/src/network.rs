@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use barque_settings::PodNetworkBackend;
+use barque_config::PodNetworkBackend;
 use serde::{Deserialize, Serialize};
 
 /// The state of the Pod network.

@@ -10,10 +10,10 @@
 
 use std::path::{Path, PathBuf};
 
+use barque_config::ServicesConfig;
 use barque_model::k8s_openapi::jiff::tz::TimeZone;
 use barque_model::k8s_openapi::jiff::{Timestamp, ToSpan};
 use barque_process::files::{self, FileError};
-use barque_settings::ServicesConfig;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PublicKeyData,

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_config::{CertificateSettings, TlsConfig};
 use barque_model::k8s_openapi::jiff::Timestamp;
 use barque_model::world::World;
 use barque_outbound::{ClientIdentity, SharedIdentity};
 use barque_process::files::{self, FileError};
 use barque_process::{errors, tick};
 use barque_raft_model::tls::PeerTls;
-use barque_settings::{CertificateSettings, TlsConfig};
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -319,8 +319,8 @@ pub fn front_proxy_identity(config: &impl CertificateSettings) -> Result<Option<
 
 #[cfg(test)]
 mod tests {
+    use barque_config::{FrontProxyConfig, RequestHeaderConfig};
     use barque_model::k8s_openapi::jiff::ToSpan;
-    use barque_settings::{FrontProxyConfig, RequestHeaderConfig};
 
     use super::*;
     use crate::authority::Subject;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use barque_config::{CertificateSettings, TlsConfig};
 use barque_process::files::{self, FileError};
 use barque_raft_model::tls::master_of;
-use barque_settings::{CertificateSettings, TlsConfig};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

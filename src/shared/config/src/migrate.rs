@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::Once;
 
 use barque_input::Problem;
-use barque_settings::source::warn;
 use serde_json::{Value, json};
 
 use crate::cluster_settings::{ClusterSettings, tree};
+use crate::source::warn;
 
 /// Switches whose behaviour is always on. Their sections have no other option.
 pub const RETIRED: [&str; 5] =

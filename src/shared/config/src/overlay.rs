@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use barque_input::Problem;
-use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
 use crate::cluster_settings::tree::{self, Tree};
 use crate::cluster_settings::{OWN_FILES, file_options};
 use crate::server::ServerConfig;
+use crate::{ConfigError, Source};
 
 /// What `barque dev` decides for each master.
 const RESERVED: [&str; 12] =

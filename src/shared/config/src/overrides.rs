@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
-use crate::migrate;
 use crate::server::ServerConfig;
+use crate::{ConfigError, Source, migrate};
 
 /// What a master runs with, by the names that `--set` takes. Secrets are not
 /// among it: a configuration only names their files.

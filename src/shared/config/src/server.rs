@@ -7,27 +7,26 @@ use std::path::{Path, PathBuf};
 use barque_input::{Problem, from_value};
 use barque_model::member::MemberRole;
 use barque_raft_model::FEATURE_LEVEL;
-use barque_settings::duties::{all_duties, switched_off};
-use barque_settings::{
-    AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig,
-    BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, FailoverConfig, FenceCommandConfig,
-    FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, PublishConfig,
-    RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig,
-    VolumesConfig, WireGuardConfig,
-};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::admission::AdmissionConfig;
 use crate::autoscaling::AutoscalingConfig;
 use crate::connections::ConnectionsConfig;
+use crate::duties::{all_duties, switched_off};
 use crate::images::ImagesConfig;
 use crate::leadership::LeadershipConfig;
-use crate::migrate;
 use crate::nodes::NodesConfig;
 use crate::notifications::NotificationsConfig;
 use crate::ports::PortsConfig;
 use crate::scheduler::SchedulerConfig;
+use crate::{
+    AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig,
+    BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, FailoverConfig, FenceCommandConfig,
+    FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, PublishConfig,
+    RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig,
+    VolumesConfig, WireGuardConfig, migrate,
+};
 
 /// More often than this connections cost more than they are worth; upstream's
 /// limit of `--goaway-chance`.

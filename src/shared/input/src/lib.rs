@@ -1,5 +1,5 @@
 //! What all readers of user-written files share: text encodings, YAML syntax, and
-//! errors that name an option. `barque-settings` builds its file reader on these.
+//! errors that name an option. `barque-config` builds its file reader on these.
 
 mod problem;
 pub mod text;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::Registry;
+use barque_config::{NfsExport, NodeIpamOptions};
 use barque_runtime::{
     Controller, Duty, DutyContext, Liveness, NothingOutside, OutsideNamespaces, OutsideOwners, Usage, run_controller,
 };
-use barque_settings::{NfsExport, NodeIpamOptions};
 use futures::future::join_all;
 
 use crate::account_tokens::{AccountTokenController, SignToken};

@@ -10,11 +10,11 @@ use std::collections::HashSet;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::networks::Network;
+use barque_config::{NodeIpamOptions, PodNetwork};
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext,
     Record, Write, WriteKind,
 };
-use barque_settings::{NodeIpamOptions, PodNetwork};
 use parking_lot::Mutex;
 use serde_json::json;
 

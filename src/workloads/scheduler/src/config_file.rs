@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use barque_config::{ConfigError, Source};
 use barque_input::Problem;
-use barque_settings::{ConfigError, Source};
 use tracing::warn;
 
 use crate::SchedulerOptions;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::SignedDuration;
 use barque_api::networks::Network;
+use barque_config::PodNetwork;
 use barque_scheduler::SchedulerOptions;
 use barque_scheduler::config::Configuration;
-use barque_settings::PodNetwork;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use barque_config::ConfigError;
 use barque_process::files;
-use barque_settings::ConfigError;
 use rusty_s3::Credentials;
 
 const ID: &str = "AWS_ACCESS_KEY_ID";

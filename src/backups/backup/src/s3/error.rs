@@ -1,7 +1,7 @@
 //! Why a bucket cannot be used. No error holds a signed URL or a credential.
 
+use barque_config::ConfigError;
 use barque_process::files::FileError;
-use barque_settings::ConfigError;
 
 /// Why a bucket cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use barque_config::S3Config;
 use barque_images::cached::Cached;
 use barque_images::shipped::Contents;
-use barque_settings::S3Config;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;

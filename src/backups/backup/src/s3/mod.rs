@@ -18,9 +18,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
+use barque_config::{ConfigError, S3Config};
 use barque_process::files::FileError;
 use barque_raft_model::epoch::Epoch;
-use barque_settings::{ConfigError, S3Config};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest as _, Md5};

@@ -1,6 +1,6 @@
 //! The place of the volumes' restic repositories in the bucket.
 
-use barque_settings::{S3Config, VolumeBackupsConfig};
+use barque_config::{S3Config, VolumeBackupsConfig};
 
 use super::http::RESPONSE_TIMEOUT;
 use super::{Bucket, S3Error, credentials};

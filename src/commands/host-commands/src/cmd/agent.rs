@@ -4,10 +4,9 @@ use std::path::PathBuf;
 
 use barque_agent::options::{RuntimeOptions, SimulatedOptions};
 use barque_agent::{Agent, Options};
-use barque_config::{ConfigError, Source};
+use barque_config::{AgentError, ConfigError, Source};
 use barque_process::pidfile::{PidFile, PidFileError};
 use barque_process::{parent, shutdown};
-use barque_settings::AgentError;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 

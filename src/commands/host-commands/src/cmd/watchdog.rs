@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use barque_watchdog::{Directory, Error};
+use barque_agent::watchdog::{Directory, Error};
 use clap::Args;
 
 /// Arguments of `barque watchdog`.
@@ -14,6 +14,6 @@ pub struct WatchdogArgs {
 
 /// Pings the device until the agent's deadline, and ends when the agent disarms it.
 pub fn run(args: WatchdogArgs) -> Result<(), Error> {
-    barque_watchdog::protect_process();
-    barque_watchdog::hold(&Directory::at(args.directory))
+    barque_agent::watchdog::protect_process();
+    barque_agent::watchdog::hold(&Directory::at(args.directory))
 }

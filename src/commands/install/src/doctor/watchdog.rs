@@ -2,7 +2,7 @@
 
 use barque_admin::checks::Finding;
 use barque_agent::Options;
-use barque_watchdog::{Directory, Unusable};
+use barque_agent::watchdog::{Directory, Unusable};
 
 const PROVE: &str = "drain the node and run `barque doctor --test-watchdog`, which resets the machine";
 const RELEASE: &str = "if that is systemd, set RuntimeWatchdogSec=0 and reboot: see docs/operate/fencing.md";

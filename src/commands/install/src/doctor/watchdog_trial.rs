@@ -11,9 +11,9 @@ use barque_agent::containers::Containers;
 use barque_agent::docker::labels;
 use barque_agent::options::{Options, RuntimeOptions};
 use barque_agent::pods_with_mounted_namespaces;
+use barque_agent::watchdog::{Directory, Survived};
+use barque_config::AgentError;
 use barque_process::pidfile;
-use barque_settings::AgentError;
-use barque_watchdog::{Directory, Survived};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -43,7 +43,7 @@ pub enum WatchdogTestError {
     #[error("Pods run here, and no master says whether they belong to DaemonSets: {0}")]
     NoMaster(String),
     #[error("cannot test the watchdog")]
-    Watchdog(#[from] barque_watchdog::Error),
+    Watchdog(#[from] barque_agent::watchdog::Error),
     #[error("cannot run the test")]
     Process(#[from] std::io::Error),
     #[error("the test was interrupted, and the watchdog is stopped")]
@@ -78,7 +78,7 @@ impl<'a> WatchdogTest<'a> {
         if directory.is_engaged() {
             return Err(WatchdogTestError::Armed(node));
         }
-        barque_watchdog::check(&self.node.fencing, &directory).map_err(barque_watchdog::Error::from)?;
+        barque_agent::watchdog::check(&self.node.fencing, &directory).map_err(barque_agent::watchdog::Error::from)?;
         let running = running_pods(self.node).await?;
         if running.is_empty() {
             return Ok(());
@@ -112,7 +112,8 @@ impl<'a> WatchdogTest<'a> {
         let interrupted = Arc::new(AtomicBool::new(false));
         let (options, policy, flag) =
             (self.node.fencing.clone(), self.node.watchdog_policy(), Arc::clone(&interrupted));
-        let mut test = tokio::task::spawn_blocking(move || barque_watchdog::test_reset(&options, &policy, &flag));
+        let mut test =
+            tokio::task::spawn_blocking(move || barque_agent::watchdog::test_reset(&options, &policy, &flag));
         let ended = loop {
             tokio::select! {
                 ended = &mut test => break ended.map_err(std::io::Error::other)?,

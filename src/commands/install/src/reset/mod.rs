@@ -383,7 +383,7 @@ impl Plan {
         }
         self.unless_forced(teardown::unmount(&node.data_dir).map_err(Error::from))?;
         // Containers that may still run must stay fenced.
-        if removed && let Err(error) = barque_watchdog::disarm(&node.data_dir) {
+        if removed && let Err(error) = barque_agent::watchdog::disarm(&node.data_dir) {
             errln!("warning: the watchdog may reset this machine: {error}");
         }
         Ok(removed)

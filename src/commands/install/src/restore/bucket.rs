@@ -4,9 +4,8 @@
 use std::path::Path;
 
 use barque_backup::{Bucket, S3Error};
-use barque_config::BackupConfig;
+use barque_config::{BackupConfig, S3Config};
 use barque_process::files;
-use barque_settings::S3Config;
 use serde_json::{Value, json};
 
 use super::source::{Credentials, Opened, split, variable};

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use barque_backup::{Backup, Bucket, Bundle, RecoveryKey, Stored, Unsealed};
 use barque_cluster_backups::restore::{Objects, Preview, Target};
+use barque_config::S3Config;
 use barque_process::run::Run;
 use barque_process::{err, errln, files};
 use barque_raft_model::backup::{Header, Reader};
 use barque_raft_model::epoch::Epoch;
-use barque_settings::S3Config;
 use tempfile::TempDir;
 
 use crate::error::Error;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use barque_api::k8s_openapi::api::core::v1::Container;
 use barque_api::k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use barque_config::AgentError;
 use barque_node_plugins::devices::{Error, Grant, Manager, Request, Settings};
-use barque_settings::AgentError;
 use bollard::models::{DeviceMapping, DeviceRequest, HostConfig, Mount, MountBindOptions};
 
 use super::DockerRuntime;

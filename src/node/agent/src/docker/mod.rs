@@ -50,10 +50,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use barque_config::AgentError;
 use barque_network::services::Services;
 use barque_node_client::allowed_masters::AllowedMasters;
 use barque_proto::v1::{ExecStart, LogsRequest, NodeUsage, PortStart};
-use barque_settings::AgentError;
 use bollard::query_parameters::EventsOptionsBuilder;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::{Mutex, RwLock};
@@ -112,7 +112,7 @@ pub struct DockerRuntime {
     /// Counts the starts of containers, which show that a slow engine works.
     starts: AtomicU64,
     /// The thresholds that a restore or an upload must not cross.
-    eviction: Mutex<barque_eviction::thresholds::EvictionOptions>,
+    eviction: Mutex<crate::eviction::thresholds::EvictionOptions>,
     sensors: OnceLock<Arc<Sensors>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,

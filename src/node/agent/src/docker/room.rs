@@ -4,9 +4,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use barque_eviction::signals::Signal;
-use barque_eviction::thresholds::EvictionOptions;
 use nix::sys::statvfs::statvfs;
+
+use crate::eviction::signals::Signal;
+use crate::eviction::thresholds::EvictionOptions;
 
 const POLL: Duration = Duration::from_millis(50);
 /// Stays free above the eviction threshold, for what is written between two looks. At most a twentieth of the disk.

@@ -7,7 +7,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_eviction::signals::Signal;
 use barque_images::depot::{Depot, DepotError, Space};
 use barque_images::shipped::{Contents, Invalid, Name};
 use barque_node_client::allowed_masters::AllowedMasters;
@@ -27,6 +26,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::DockerRuntime;
 use crate::engine::{is_status, message};
+use crate::eviction::signals::Signal;
 use crate::pods::decide::already_terminal;
 
 /// An upload that has been idle for so long is deleted.

@@ -10,7 +10,6 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Container, Volume};
 use barque_api::kinds::resources::pod_limits;
 use barque_api::typed::to_value;
-use barque_eviction::pods::is_critical;
 use barque_mounts::{Usage, disk_usage};
 use barque_process::tick;
 use bollard::errors::Error;
@@ -18,6 +17,7 @@ use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::InspectContainerOptionsBuilder;
 
 use crate::engine::{Engine, is_status, labels, message};
+use crate::eviction::pods::is_critical;
 use crate::pods::model::{Desired, limit};
 use crate::quantity;
 use crate::volumes::{is_on_disk, pod_dir};
@@ -191,9 +191,10 @@ fn total(parts: impl IntoIterator<Item = Usage>) -> Usage {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::pods::testing::desired;
-    use serde_json::json;
 
     #[test]
     fn what_is_too_much() {

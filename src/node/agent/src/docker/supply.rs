@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use barque_api::names;
-use barque_eviction::thresholds::EvictionOptions;
+use barque_config::AgentError;
 use barque_images::cached::Cached;
 use barque_images::keyring::{Credentials, PullSecret};
 use barque_images::shipped::Name;
@@ -15,7 +15,6 @@ use barque_node_client::masters::Masters;
 use barque_process::errors;
 use barque_proto::v1::SupplyRequest;
 use barque_proto::v1::image_supply_client::ImageSupplyClient;
-use barque_settings::AgentError;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -23,6 +22,7 @@ use tonic::{Code, Status};
 
 use super::room;
 use crate::engine::Engine;
+use crate::eviction::thresholds::EvictionOptions;
 use crate::options::Options;
 
 /// For a master's response and each of its messages.

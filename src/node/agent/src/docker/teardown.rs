@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use barque_api::world::World;
-use barque_settings::AgentError;
+use barque_config::AgentError;
 use bollard::query_parameters::StopContainerOptionsBuilder;
 use futures::StreamExt as _;
 

@@ -6,11 +6,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use barque_api::world::World;
+use barque_config::AgentError;
 use barque_faults::Bug;
 use barque_node_client::masters::Masters;
 use barque_proto::v1::{LeaseRequest, ObjectRef};
-use barque_settings::AgentError;
-use barque_watchdog::{Directory, FencingOptions, Status, Supervisor, Watchdog, now};
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -22,6 +21,7 @@ use super::lease::{Lease, Response, State, Terms};
 use super::renewal::{self, Failure, Link};
 use crate::node::line_of;
 use crate::options::Options;
+use crate::watchdog::{Directory, FencingOptions, Status, Supervisor, Watchdog, now};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Between two renewals, or a quarter of the lease if that is less.
@@ -230,7 +230,7 @@ impl Task {
             Ok(status) => {
                 self.fencing.lease.lock().watchdog_is(status, now());
                 if matches!(status, Status::Armed(_)) && !matches!(*self.fencing.watchdog.borrow(), Some(Ok(_))) {
-                    let usable = barque_watchdog::check(&self.options, &self.directory);
+                    let usable = crate::watchdog::check(&self.options, &self.directory);
                     self.fencing.watchdog.send_replace(Some(usable.map_err(|problem| problem.to_string())));
                 }
             }
@@ -238,7 +238,7 @@ impl Task {
         }
     }
 
-    fn fail(&self, error: &barque_watchdog::Error) {
+    fn fail(&self, error: &crate::watchdog::Error) {
         self.fencing.lease.lock().watchdog_failed(now());
         let problem = Some(Err(error.to_string()));
         if self.options.watchdog != Watchdog::Off && *self.fencing.watchdog.borrow() != problem {

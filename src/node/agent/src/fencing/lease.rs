@@ -22,8 +22,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use barque_watchdog::{Command, Status};
 use serde::{Deserialize, Serialize};
+
+use crate::watchdog::{Command, Status};
 
 /// From the end of the lease to the watchdog's deadline.
 const STOP_TIME: Duration = Duration::from_secs(5);

@@ -16,7 +16,6 @@ use barque_api::fencing::opts_in;
 use barque_api::machine::MachineIdentity;
 use barque_api::uniqueness::{self, Tie};
 use barque_api::volume_properties::fenced_data;
-use barque_watchdog::now;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -24,6 +23,7 @@ pub use self::keeper::Keeper;
 use self::lease::{Gate, Intent, Lease};
 use crate::pods::decide::already_terminal;
 use crate::pods::model::Desired;
+use crate::watchdog::now;
 
 /// Reason of the event of a Pod that has opted in, but runs without automatic failover.
 pub const UNAVAILABLE: &str = "FencingUnavailable";

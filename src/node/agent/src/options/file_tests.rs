@@ -1,7 +1,7 @@
 //! Tests of the file reader on an agent's options.
 
+use barque_config::{ConfigError, Source};
 use barque_process::errors::chain;
-use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
 use crate::Options;

@@ -468,8 +468,8 @@ pub struct Verdict {
 impl Verdict {
     /// Whether the node ended the Pod for its own sake, not for the Pod's limits or on admission.
     pub(crate) fn is_disruption(&self) -> bool {
-        [barque_eviction::shutdown::REASON, barque_api::stuck::INTERRUPTED].contains(&self.reason.as_str())
-            || (self.reason == EVICTED && self.message.starts_with(barque_eviction::pods::LOW_ON_RESOURCE))
+        [crate::eviction::shutdown::REASON, barque_api::stuck::INTERRUPTED].contains(&self.reason.as_str())
+            || (self.reason == EVICTED && self.message.starts_with(crate::eviction::pods::LOW_ON_RESOURCE))
     }
 }
 

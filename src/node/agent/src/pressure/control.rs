@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use barque_eviction::pods::rejection;
-use barque_eviction::signals::Condition;
 use parking_lot::Mutex;
 
+use crate::eviction::pods::rejection;
+use crate::eviction::signals::Condition;
 use crate::pods::model::{Desired, EVICTED, Verdict};
 use crate::pods::resume::is_resumable;
 

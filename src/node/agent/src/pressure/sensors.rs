@@ -5,12 +5,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use barque_eviction::signals::{Observation, Signal};
 use nix::sys::statvfs::statvfs;
 use procfs::sys::kernel::{pid_max, threads_max};
 use procfs::{Current as _, LoadAverage, Meminfo};
 
 use crate::cgroups::Group;
+use crate::eviction::signals::{Observation, Signal};
 use crate::options::Options;
 
 pub struct Sensors {

@@ -8,14 +8,13 @@ use std::path::{Path, PathBuf};
 use barque_input::Problem;
 use barque_process::errors::chain;
 use barque_process::files;
-use barque_settings::LoadBalancersConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::tree::{self, Tree};
-use crate::migrate;
 use crate::server::ServerConfig;
+use crate::{LoadBalancersConfig, migrate};
 
 /// The sections of [`ServerConfig`] that the cluster can hold.
 pub const SECTIONS: [&str; 17] = [

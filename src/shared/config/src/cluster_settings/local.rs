@@ -6,11 +6,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use barque_process::files::{self, FileError};
-use barque_settings::source::warn;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::document::{ClusterSettings, DIRECTORY, file_path};
+use crate::source::warn;
 
 /// Settings with which the master has not run yet.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]

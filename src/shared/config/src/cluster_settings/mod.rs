@@ -8,13 +8,13 @@ pub(crate) mod tree;
 
 use std::path::{Path, PathBuf};
 
-use barque_settings::{ConfigError, Source};
 use serde_json::Value;
 
 pub use self::compare::compared_sections;
 pub use self::document::{ClusterSettings, OWN_FILES, SECTIONS, file_options, keep_machine_options};
 pub use self::local::{LocalCopy, Trial, inherit, local, propose, write_files};
 use crate::server::ServerConfig;
+use crate::{ConfigError, Source};
 
 /// Merges settings, by default the master's local copy, under the document of its file.
 /// `data_dir` overrides the document's. Returns the options in which the file wins.

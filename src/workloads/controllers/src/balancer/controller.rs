@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Service};
 use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
+use barque_config::BalancerSettings;
 use barque_network::probe::PROBE_PORT;
 use barque_network::records::Protocol;
 use barque_network::services::{SERVICE_NAME, gets_traffic, is_ready};
@@ -16,7 +17,6 @@ use barque_runtime::{
     Batch, Controller, Duty, DutyContext, Event, EventKind, EventNote, EventSource, EventType, Index, Liveness,
     ObjectName, Picture, Planned, Reconcile, ReconcileContext, Record, Write, WriteKind, run_controller,
 };
-use barque_settings::BalancerSettings;
 use parking_lot::Mutex;
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use barque_config::BalancerSettings;
 use barque_runtime::forecast::{Forecast, Forecaster, Forecasts, TakenPort};
 use barque_runtime::{Key, Picture};
-use barque_settings::BalancerSettings;
 
 use crate::balancer::controller::{Balancer, LoadBalancers, SERVICES, is_external, oldest_first};
 use crate::balancer::model::{Cluster, Placement, Port, Request, Taken};

@@ -7,13 +7,13 @@ use std::ops::RangeInclusive;
 use barque_api::k8s_openapi::api::core::v1::{Node, Service};
 use barque_api::machine::{has_machine, lacks_services};
 use barque_api::node_health::{FaultKind, Verdict, is_widespread};
+use barque_config::PoolConfig;
 use barque_model::load_balancer::Holder;
 use barque_network::addresses::NodeAddresses;
 use barque_network::balancer::{granted_ports, withdrawn_addresses};
 use barque_network::host::listeners::Report;
 use barque_network::records::Protocol;
 use barque_network::vip::Subnets;
-use barque_settings::PoolConfig;
 
 /// Annotations of a Service: the pool, and the addresses that it requests.
 pub const POOL: &str = "barque.io/load-balancer-pool";

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use barque_config::{AddressRange, PoolConfig};
 use barque_model::load_balancer::Holder;
-use barque_settings::{AddressRange, PoolConfig};
 
 use crate::balancer::model::{Candidate, Cluster, Decision, Placement, Request};
 

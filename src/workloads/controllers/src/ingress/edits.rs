@@ -3,8 +3,8 @@
 //! The manifests serve only as the list of the leader's fields. Their values are taken from the stored object.
 
 use barque_api::Object;
+use barque_config::TraefikOptions;
 use barque_runtime::ingress::GUARD_FILE;
-use barque_settings::TraefikOptions;
 use serde_json::Value;
 
 use super::manifests::{self, Additions, DEPLOYMENTS, MANAGED_BY, NAME};

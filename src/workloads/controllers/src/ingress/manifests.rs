@@ -2,8 +2,8 @@
 
 use barque_api::Object;
 use barque_api::traefik::{K3S_LABEL, RESOURCES};
+use barque_config::TraefikOptions;
 use barque_runtime::ingress::{GUARD_FILE_MARKER, STRICT_MARKER};
-use barque_settings::TraefikOptions;
 use serde_json::{Map, Value, json};
 
 use super::placement::Placement;

@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use barque_api::traefik::RESOURCES;
+use barque_config::{IngressAddon, TraefikOptions};
 use barque_runtime::{
     Controller, Duty, DutyContext, Event, EventSource, EventType, ObjectName, Picture, Reconcile, ReconcileContext,
     Write, WriteKind, run_controller,
 };
-use barque_settings::{IngressAddon, TraefikOptions};
 use barque_store::{EventKind, Record, Snapshot};
 use serde_json::{Value, json};
 

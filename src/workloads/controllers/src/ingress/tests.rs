@@ -1,7 +1,7 @@
 use barque_api::traefik::{self, INGRESS_ROUTES, K3S_LABEL, MIDDLEWARES, TLS_OPTIONS};
+use barque_config::TRAEFIK_IMAGE;
 use barque_runtime::DeleteOptions;
 use barque_runtime::ingress::{Addon, GUARD_FILE};
-use barque_settings::TRAEFIK_IMAGE;
 
 use super::*;
 use crate::testing::Cluster;

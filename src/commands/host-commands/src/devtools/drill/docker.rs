@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use barque_agent::containers::{Container, Containers, Settings};
 use barque_chaos::Fault;
+use barque_config::AgentError;
 use barque_drill::{DrillError, Master};
 use barque_node_client::options::DEFAULT_DOCKER_SOCKET;
 use barque_process::errors;
-use barque_settings::AgentError;
 use futures::future::join_all;
 use tokio::time::Instant;
 

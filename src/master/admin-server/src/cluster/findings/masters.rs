@@ -114,7 +114,7 @@ impl ClusterPaths {
         health.findings.extend(api::of_api_services(&self.store.view().snapshot()));
         if depth.reads_bucket && self.config.backups().s3.is_some() {
             let unknown =
-                |s3: barque_settings::S3Config| (s3.location(), NewestBackup::Unknown { why: "timed out".into() });
+                |s3: barque_config::S3Config| (s3.location(), NewestBackup::Unknown { why: "timed out".into() });
             let fresh = match timeout(BUCKET_TIMEOUT, self.backups.health(true)).await {
                 Ok(own) => own.and_then(|own| own.off_site),
                 Err(_) => self.config.backups().s3.map(unknown),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use barque_api::fencing::WATCHDOG_CONDITION;
 use barque_api::k8s_openapi::api::core::v1::NodeCondition;
-use barque_watchdog::{Directory, FencingOptions, Policy, Watchdog};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -15,6 +14,7 @@ use crate::fencing::lease::Lease;
 use crate::fencing::{Fencing, Keeper};
 use crate::member::Member;
 use crate::options::Options;
+use crate::watchdog::{Directory, FencingOptions, Policy, Watchdog};
 
 /// Between two checks of a watchdog that is unusable, while no Pod needs it.
 const RECHECK: Duration = Duration::from_mins(5);

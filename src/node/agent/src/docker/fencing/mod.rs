@@ -82,7 +82,7 @@ impl DockerRuntime {
         loop {
             let releases: BTreeMap<String, Option<Release>> = {
                 let mut lease = fencing.lease.lock();
-                lease.tick(barque_watchdog::now());
+                lease.tick(crate::watchdog::now());
                 lease.pods().keys().map(|uid| (uid.clone(), lease.release(uid))).collect()
             };
             jobs.retain(|uid, (how, job)| releases.get(uid) == Some(&Some(*how)) && !job.is_finished());

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{NodeCondition, NodeStatus};
 use barque_api::machine::DISK_LOW;
-use barque_eviction::signals::{Condition, Signal};
 use barque_process::tick;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Manager, PERIOD};
+use crate::eviction::signals::{Condition, Signal};
 use crate::member::Member;
 use crate::node::{self, ENGINE_PATIENCE, Pressure};
 

@@ -3,9 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_eviction::pods;
-use barque_eviction::signals::{Condition, Signal};
-use barque_eviction::thresholds::Breach;
 use barque_process::tick;
 use bollard::errors::Error;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -16,6 +13,9 @@ use super::{Manager, PERIOD, POLL};
 use crate::cgroups::{Group, Hierarchy};
 use crate::docker::storage;
 use crate::engine::{is_status, labels, message};
+use crate::eviction::pods;
+use crate::eviction::signals::{Condition, Signal};
+use crate::eviction::thresholds::Breach;
 use crate::member::Member;
 use crate::pods::model::{Desired, EVICTED, Verdict};
 use crate::pressure::control::{Remains, Termination};

@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_eviction::images::{History, Image, Unused, has_registry_digests};
-use barque_eviction::signals::Signal;
 use barque_images::Reference;
 use barque_images::shipped::Name;
 use barque_process::tick;
@@ -18,6 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::{Manager, PERIOD};
 use crate::docker::{anonymous_volumes, pause};
 use crate::engine::{is_status, labels, message};
+use crate::eviction::images::{History, Image, Unused, has_registry_digests};
+use crate::eviction::signals::Signal;
 use crate::pressure::control::Remains;
 
 /// Time between two searches for containers and directories without a Pod.

@@ -1,5 +1,5 @@
 //! How the node protects itself: pressure conditions, eviction, garbage collection
-//! and graceful shutdown. The rules are in `barque_eviction`; this measures and acts.
+//! and graceful shutdown. The rules are in [`crate::eviction`]; this measures and acts.
 
 mod conditions;
 mod evictor;
@@ -12,9 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::Node;
-use barque_eviction::images::History;
-use barque_eviction::signals::Condition;
-use barque_eviction::thresholds::{Breach, Tracker};
 use barque_proto::v1::AgentEvent;
 use bollard::models::SystemInfo;
 use parking_lot::Mutex;
@@ -24,6 +21,9 @@ pub(super) use self::resume::wait_for_replaced;
 pub(crate) use self::shutdown::Shutdown;
 use super::fitness::{Containerd, Fitness};
 use super::{DockerRuntime, containerd};
+use crate::eviction::images::History;
+use crate::eviction::signals::Condition;
+use crate::eviction::thresholds::{Breach, Tracker};
 use crate::member::Member;
 use crate::options::Options;
 use crate::pods::model::Desired;

@@ -10,13 +10,13 @@ use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use barque_eviction::shutdown::{REASON, Stage, stage_of};
 use barque_process::run::{Run, RunError};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Manager, POLL};
+use crate::eviction::shutdown::{REASON, Stage, stage_of};
 use crate::fencing::intent;
 use crate::fencing::lease::Intent;
 use crate::member::Member;

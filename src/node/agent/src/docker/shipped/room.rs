@@ -1,9 +1,10 @@
 //! Keeps shipped images from filling the disks under the node's Pods.
 
-use barque_eviction::signals::{Observation, Signal};
-use barque_eviction::thresholds::EvictionOptions;
 use barque_images::depot::Space;
 use barque_images::shipped::{Blob, Contents};
+
+use crate::eviction::signals::{Observation, Signal};
+use crate::eviction::thresholds::EvictionOptions;
 
 /// Stays free above the eviction threshold, because Pods write too. At most a fiftieth of the disk.
 const MARGIN_BYTES: u64 = 256 << 20;

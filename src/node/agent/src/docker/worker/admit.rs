@@ -1,8 +1,7 @@
 //! Admission of a Pod, and bookkeeping before each decision.
 
-use barque_eviction::thresholds::IMMEDIATE_SECONDS;
-
 use super::*;
+use crate::eviction::thresholds::IMMEDIATE_SECONDS;
 use crate::pods::decide::is_over;
 use crate::pressure::control::Termination;
 

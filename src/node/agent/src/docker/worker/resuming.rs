@@ -1,8 +1,7 @@
 //! Starts a Pod again that a graceful shutdown stopped, if no leader is there to replace it.
 
-use barque_eviction::shutdown::REASON;
-
 use super::*;
+use crate::eviction::shutdown::REASON;
 
 impl Worker {
     /// Resumes a suspended Pod when it is time. Returns whether it stays suspended,

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use barque_api::k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
 use barque_api::nfs_volumes::{self, FINALIZER, PROVISIONER};
+use barque_config::NfsExport;
 use barque_runtime::{Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext};
-use barque_settings::NfsExport;
 use serde_json::json;
 
 use super::{PODS, first_use, grow, provision, provisioning};

@@ -2,8 +2,8 @@
 
 use barque_api::k8s_openapi::api::storage::v1::StorageClass;
 use barque_api::nfs_volumes::PROVISIONER;
+use barque_config::{InvalidNfsExport, NfsExport};
 use barque_runtime::{Reconcile, ReconcileContext};
-use barque_settings::{InvalidNfsExport, NfsExport};
 use serde_json::json;
 
 use crate::node_volumes::provisioning::keep_class;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::device::{self, Unusable};
-use crate::directory::Directory;
-use crate::options::{FencingOptions, Watchdog};
+use crate::watchdog::device::{self, Unusable};
+use crate::watchdog::directory::Directory;
+use crate::watchdog::options::{FencingOptions, Watchdog};
 
 /// In the agent's data directory.
 const RECORD: &str = "agent/watchdog-test";
@@ -34,7 +34,7 @@ impl Policy {
         Self { record: data_dir.join(RECORD) }
     }
 
-    /// As [`crate::check`], and fails with the [doubt](Self::doubt).
+    /// As [`crate::watchdog::check`], and fails with the [doubt](Self::doubt).
     pub fn check(&self, options: &FencingOptions, directory: &Directory) -> Result<String, Unusable> {
         let usable = device::check(options, directory)?;
         self.doubt(options).map_or(Ok(usable), Err)

@@ -13,8 +13,8 @@ use barque_process::run::Run;
 use nix::sys::stat::{major, minor};
 use serde::{Deserialize, Serialize};
 
-use crate::directory::Directory;
-use crate::options::{FencingOptions, Watchdog};
+use crate::watchdog::directory::Directory;
+use crate::watchdog::options::{FencingOptions, Watchdog};
 
 const SYSFS: &str = "/sys/class/watchdog";
 const SOFTDOG_IDENTITY: &str = "Software Watchdog";

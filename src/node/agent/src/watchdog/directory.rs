@@ -7,8 +7,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::Error;
-use crate::device::Device;
+use crate::watchdog::Error;
+use crate::watchdog::device::Device;
 
 const ROOT: &str = "/run/barque-fencing";
 /// Written by the agent: the deadline in milliseconds since boot, or [`DISARM`].
@@ -28,7 +28,7 @@ pub(crate) const LOG: &str = "log";
 /// What the holder is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
-    /// Ping the device until this time by [`crate::now`].
+    /// Ping the device until this time by [`crate::watchdog::now`].
     PingUntil(Duration),
     /// Stop the device and exit.
     Disarm,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::OptionError;
+use crate::eviction::OptionError;
 
 /// When unused images are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

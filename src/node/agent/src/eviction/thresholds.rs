@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::OptionError;
-use crate::signals::{Amount, Condition, Observation, Signal};
+use crate::eviction::OptionError;
+use crate::eviction::signals::{Amount, Condition, Observation, Signal};
 
 /// Grace period of a Pod that must stop at once, in seconds.
 pub const IMMEDIATE_SECONDS: i64 = 1;

@@ -4,8 +4,10 @@ use std::fs;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::device::Device;
-use crate::{Command, Directory, Error, FencingOptions, Policy, Status, Supervisor, Watchdog, hold, now, pause};
+use crate::watchdog::device::Device;
+use crate::watchdog::{
+    Command, Directory, Error, FencingOptions, Policy, Status, Supervisor, Watchdog, hold, now, pause,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 const HOUR: Duration = Duration::from_hours(1);
@@ -68,10 +70,10 @@ fn a_running_holder_is_adopted_and_ends_with_a_magic_close() {
 fn after_the_deadline_the_device_is_opened_only_to_disarm_it() {
     let command = Command::PingUntil(now());
     let mut fixture = Fixture::new(command);
-    fixture.directory.write(crate::directory::ENGAGED, b"").unwrap();
+    fixture.directory.write(crate::watchdog::directory::ENGAGED, b"").unwrap();
     assert_eq!(fixture.supervisor.step(command).unwrap(), Status::Pending);
     hold(&fixture.directory).unwrap();
-    assert!(!fixture.directory.has(crate::directory::OPEN) && fixture.written().is_empty());
+    assert!(!fixture.directory.has(crate::watchdog::directory::OPEN) && fixture.written().is_empty());
     fixture.directory.set_command(Command::Disarm).unwrap();
     hold(&fixture.directory).unwrap();
     assert_eq!((fixture.written().as_str(), fixture.directory.is_engaged()), ("V", false));
@@ -87,7 +89,7 @@ fn a_device_that_was_never_started_is_not_opened_to_disarm_it() {
 #[test]
 fn a_new_deadline_does_not_replace_a_disarming_in_progress() {
     let mut fixture = Fixture::new(Command::Disarm);
-    let lock = fs::File::create(fixture.directory.path().join(crate::directory::LOCK)).unwrap();
+    let lock = fs::File::create(fixture.directory.path().join(crate::watchdog::directory::LOCK)).unwrap();
     lock.lock().unwrap();
     assert_eq!(fixture.supervisor.step(Command::PingUntil(now() + HOUR)).unwrap(), Status::Pending);
     assert_eq!(fixture.directory.command(), Some(Command::Disarm));

@@ -4,7 +4,7 @@ use barque_api::quantity::Quantity;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::OptionError;
+use crate::eviction::OptionError;
 
 /// An eviction signal. The aliases are for `--set`, whose keys cannot contain dots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use barque_api::kinds::resources::{pod_requests, qos_class};
 use barque_api::tolerations::tolerates;
 use barque_api::typed::to_value;
 
-use crate::signals::{Condition, Signal};
-use crate::thresholds::Breach;
+use crate::eviction::signals::{Condition, Signal};
+use crate::eviction::thresholds::Breach;
 
 /// The priority of `system-cluster-critical`.
 pub const CRITICAL_PRIORITY: i32 = 2_000_000_000;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use barque_process::run::SpawnUnbounded as _;
 
-use crate::directory::{Command, Directory, LOG, OPEN};
-use crate::options::FencingOptions;
-use crate::proof::Policy;
-use crate::{Error, SUBCOMMAND, device, now, pause};
+use crate::watchdog::directory::{Command, Directory, LOG, OPEN};
+use crate::watchdog::options::FencingOptions;
+use crate::watchdog::proof::Policy;
+use crate::watchdog::{Error, SUBCOMMAND, device, now, pause};
 
 /// This very binary, also after an upgrade has replaced its file.
 const OWN_BINARY: &str = "/proc/self/exe";

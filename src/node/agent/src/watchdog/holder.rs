@@ -9,8 +9,8 @@ use std::time::Duration;
 use nix::libc;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 
-use crate::directory::{Command, Directory, ENGAGED, LOCK, OPEN};
-use crate::{Error, now, pause};
+use crate::watchdog::directory::{Command, Directory, ENGAGED, LOCK, OPEN};
+use crate::watchdog::{Error, now, pause};
 
 const POLL: Duration = Duration::from_millis(50);
 const PING_PERIOD: Duration = Duration::from_millis(500);

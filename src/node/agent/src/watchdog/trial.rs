@@ -12,10 +12,10 @@ use std::time::Duration;
 use barque_process::run::SpawnUnbounded as _;
 use nix::libc;
 
-use crate::holder::{MAGIC_CLOSE, PING};
-use crate::options::FencingOptions;
-use crate::proof::{Policy, Record, Subject, TIMEOUT_SECONDS, boot_id};
-use crate::{Error, device, now, pause};
+use crate::watchdog::holder::{MAGIC_CLOSE, PING};
+use crate::watchdog::options::FencingOptions;
+use crate::watchdog::proof::{Policy, Record, Subject, TIMEOUT_SECONDS, boot_id};
+use crate::watchdog::{Error, device, now, pause};
 
 const NOTE_PERIOD: Duration = Duration::from_millis(100);
 /// Beyond twice the timeout, so that a device that fires in two stages shows when it does.

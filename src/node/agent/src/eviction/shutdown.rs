@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::OptionError;
-use crate::pods::CRITICAL_PRIORITY;
+use crate::eviction::OptionError;
+use crate::eviction::pods::CRITICAL_PRIORITY;
 
 /// `status.reason` of a Pod that a shutdown stopped.
 pub const REASON: &str = "Terminated";
