@@ -6,6 +6,7 @@ use std::time::Duration;
 use barque_admin::settings::{Failure, Progress};
 use barque_api::world::World;
 use barque_apiserver::HealthCheck;
+use barque_config::cluster_settings::ClusterSettings;
 use barque_master_core::error::ServerError;
 use barque_master_core::records;
 use barque_master_core::restart_lock::{self, Blocked};
@@ -42,7 +43,8 @@ pub struct Reconciler {
     store: RaftStore,
     world: World,
     readiness: Arc<dyn HealthCheck>,
-    upgrader: Arc<Upgrader>,
+    /// Kept while it may roll this master back.
+    upgrader: Option<Arc<Upgrader>>,
     report: Report,
     digested: Instant,
     /// The latest version that was adopted or found unusable.
@@ -71,7 +73,7 @@ impl Reconciler {
             not_backed_up: reports::not_backed_up(config),
             ..Report::default()
         };
-        let digested = Instant::now();
+        let (digested, upgrader) = (Instant::now(), Some(upgrader));
         Self { active, store, world, readiness, upgrader, report, digested, evaluated: 0, pending: None, implied: None }
     }
 
@@ -153,7 +155,10 @@ impl Reconciler {
         let snapshot = self.store.view().snapshot();
         let (Some(settings), proposal) = self.active.local() else { return Ok(true) };
         if proposal.is_none() && snapshot.count(VERSIONS) > 0 {
-            return Ok(true);
+            // The status reports a version that cannot be decoded.
+            let history = if self.evaluated == 0 { versions::all(&snapshot).unwrap_or_default() } else { Vec::new() };
+            let Some(kept) = migrate::kept_over_restore(&settings, &history) else { return Ok(true) };
+            return self.commit_implied(&snapshot, kept).await.map(|()| false);
         }
         let is_current = versions::latest(&snapshot)?.is_some_and(|it| it.settings == settings && !it.unconfirmed);
         if !is_current {
@@ -199,14 +204,13 @@ impl Reconciler {
     }
 
     async fn refresh_settled(&mut self, latest: &Version) {
-        let mut settled = migrate::settled(&self.active.config, &latest.settings);
-        if !settled.is_empty() {
-            let upgrader = Arc::clone(&self.upgrader);
+        if let Some(upgrader) = self.upgrader.clone() {
             if tokio::task::spawn_blocking(move || upgrader.may_roll_back()).await.unwrap_or(true) {
-                settled.clear();
+                return;
             }
+            self.upgrader = None;
         }
-        self.report.settled = settled;
+        self.report.settled = migrate::settled(&self.active.config, &latest.settings);
     }
 
     /// See [`migrate`]. A version that follows an unconfirmed one would keep that from being undone.
@@ -221,6 +225,10 @@ impl Reconciler {
         let Some(settings) = migrate::written_down(&latest.settings, latest.version, implied, &masters) else {
             return Ok(());
         };
+        self.commit_implied(snapshot, settings).await
+    }
+
+    async fn commit_implied(&self, snapshot: &Snapshot, settings: ClusterSettings) -> Result<(), StoreError> {
         let version = versions::next(snapshot, &self.world, AUTHOR, migrate::NOTE, settings)?;
         let (preconditions, ops) = versions::append(snapshot, &version);
         if records::commit(&self.store, &self.world, preconditions, ops).await? {
