@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use barque_api::legacy::kubernetes::SELECTOR_MISMATCH;
+use barque_api::upstream_wording::SELECTOR_MISMATCH;
 use barque_api::volume_properties::Client;
 
 use crate::profile::Plugin;

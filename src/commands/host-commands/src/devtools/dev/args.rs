@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use barque_agent::options::SESSIONS_PER_CONNECTION;
 use barque_chaos::hosts::Distance;
-use barque_node_client::options::SESSIONS_PER_CONNECTION;
 use clap::{Args, Subcommand};
 
 use crate::devtools::addons::AddonArgs;

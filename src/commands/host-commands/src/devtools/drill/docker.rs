@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_agent::containers::{Container, Containers, Settings};
+use barque_agent::options::DEFAULT_DOCKER_SOCKET;
 use barque_chaos::Fault;
 use barque_config::AgentError;
 use barque_drill::{DrillError, Master};
-use barque_node_client::options::DEFAULT_DOCKER_SOCKET;
 use barque_process::errors;
 use futures::future::join_all;
 use tokio::time::Instant;
