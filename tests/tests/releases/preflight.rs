@@ -47,7 +47,7 @@ async fn the_upgrade_stops_at_what_it_would_break() {
     let stops_at = async |arguments: &str, codes: &str| {
         eventually_by_command(&format!("`{arguments}` stops at {codes}"), || async {
             let Output { status, stderr, .. } = run(&cluster, &current, arguments).await;
-            let stops = !status.success() && stderr.trim_end().ends_with(&format!("stops the upgrade: {codes}"));
+            let stops = !status.success() && stderr.contains(&format!("stops the upgrade: {codes}. "));
             if stops { Ok(stderr) } else { Err(stderr) }
         })
         .await
