@@ -16,7 +16,7 @@ use crate::addresses::NodeAddresses;
 // A condition's message is a stored format.
 const KEYS_PREFIX: &str = "keys: ";
 
-/// Resource name of the one [`Settings`] record.
+/// Resource name of the one [`Settings`](barque_model::pod_network::Settings) record.
 pub const SETTINGS: &str = "network.barque.io/settings";
 /// Resource name of records that each hold a list of [`Peer`]s.
 pub const PEERS: &str = "network.barque.io/peers";
@@ -253,6 +253,7 @@ pub fn digest(content: &[u8]) -> u128 {
 
 #[cfg(test)]
 mod tests {
+    use barque_model::pod_network::Settings;
     use serde_json::json;
 
     use super::*;

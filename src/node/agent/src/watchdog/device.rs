@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use barque_process::run::Run;
 use nix::sys::stat::{major, minor};
-use serde::{Deserialize, Serialize};
 
-use crate::watchdog::directory::Directory;
+use crate::watchdog::directory::{Device, Directory};
 use crate::watchdog::options::{FencingOptions, Watchdog};
 
 const SYSFS: &str = "/sys/class/watchdog";
@@ -67,13 +66,6 @@ pub enum Unusable {
     /// It would fire later than the node promises.
     #[error("the watchdog's timeout is {0} s, which is more than fencing.watchdogTimeoutSeconds")]
     LongerTimeout(u32),
-}
-
-/// A watchdog that is ready to be opened.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Device {
-    pub path: PathBuf,
-    pub timeout: Duration,
 }
 
 /// What sysfs says about a device.

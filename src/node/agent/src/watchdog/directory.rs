@@ -7,8 +7,9 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::watchdog::Error;
-use crate::watchdog::device::Device;
 
 const ROOT: &str = "/run/barque-fencing";
 /// Written by the agent: the deadline in milliseconds since boot, or [`DISARM`].
@@ -24,6 +25,13 @@ pub(crate) const ENGAGED: &str = "engaged";
 pub(crate) const OPEN: &str = "open";
 /// The last holder's standard error.
 pub(crate) const LOG: &str = "log";
+
+/// A watchdog that is ready to be opened.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Device {
+    pub path: PathBuf,
+    pub timeout: Duration,
+}
 
 /// What the holder is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::fs;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::watchdog::device::Device;
+use crate::watchdog::directory::Device;
 use crate::watchdog::{
     Command, Directory, Error, FencingOptions, Policy, Status, Supervisor, Watchdog, hold, now, pause,
 };
