@@ -301,13 +301,7 @@ impl ClusterState {
         self.kin.get(owner).copied().unwrap_or(0)
     }
 
-    /// How many placed Pods use a claim.
-    #[must_use]
-    pub fn users_of(&self, claim: &ObjectName) -> u32 {
-        self.users_by_node(&Used::Claim(claim.clone())).map(|(_, count)| count).sum()
-    }
-
-    /// The same for each node that has any.
+    /// How many placed Pods use something, for each node that has any.
     pub(crate) fn users_by_node(&self, used: &Used) -> impl Iterator<Item = (Slot, u32)> {
         self.users.get(used).into_iter().flatten().map(|(slot, count)| (*slot, *count))
     }

@@ -52,11 +52,7 @@ impl Bucket {
     }
 
     /// The id of the recovery key that seals the cluster's newest backup; `None` if the bucket has none.
-    pub async fn newest_key_id(&self, cluster_id: &str) -> Result<Option<String>, S3Error> {
-        self.newest_key_id_of(cluster_id, |_| true).await
-    }
-
-    /// The same for some epochs only, because others may be those of a copy.
+    /// Only the epochs that `counts` accepts are looked at, because others may be those of a copy.
     pub async fn newest_key_id_of(
         &self,
         cluster_id: &str,
