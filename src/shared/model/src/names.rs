@@ -527,16 +527,6 @@ pub fn image_tag(reference: &str) -> &str {
     }
 }
 
-/// Whether an image reference has the form
-/// `[host[:port]/]path[:tag][@algorithm:digest]` that registries understand.
-#[must_use]
-pub fn image_is_sane(reference: &str) -> bool {
-    match reference.split_once('@') {
-        Some((name, digest)) => image_name_is_sane(name) && digest_is_sane(digest),
-        None => image_name_is_sane(reference),
-    }
-}
-
 fn digest_is_sane(digest: &str) -> bool {
     digest.split_once(':').is_some_and(|(algorithm, hex)| {
         !algorithm.is_empty() && hex.len() >= 32 && hex.bytes().all(|b| b.is_ascii_hexdigit())
@@ -687,18 +677,18 @@ mod tests {
     #[test]
     fn images() {
         let digest = format!("a@sha256:{}", "0a".repeat(32));
-        for (reference, tag, sane) in [
-            ("nginx", "latest", true),
-            ("nginx:1.25", "1.25", true),
-            ("localhost:5000/a/b", "latest", true),
-            ("localhost:5000/a/b:v1", "v1", true),
-            (digest.as_str(), "", true),
-            ("", "", false),
-            ("Nginx", "", false),
-            ("a:", "", false),
-            ("a@sha256:xyz", "", false),
+        for (reference, tag) in [
+            ("nginx", "latest"),
+            ("nginx:1.25", "1.25"),
+            ("localhost:5000/a/b", "latest"),
+            ("localhost:5000/a/b:v1", "v1"),
+            (digest.as_str(), ""),
+            ("", ""),
+            ("Nginx", ""),
+            ("a:", ""),
+            ("a@sha256:xyz", ""),
         ] {
-            assert_eq!((image_tag(reference), image_is_sane(reference)), (tag, sane), "{reference}");
+            assert_eq!(image_tag(reference), tag, "{reference}");
         }
         for (length, tag) in [(63, "latest"), (64, ""), (247, "latest"), (248, "")] {
             assert_eq!(image_tag(&"a".repeat(length)), tag, "{length}");

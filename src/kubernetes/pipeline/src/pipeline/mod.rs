@@ -61,7 +61,7 @@ use barque_store::Store;
 use barque_teams::rights::Right;
 pub use bootstrap::{ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_NAME, MasterIdentity, reconcile_rbac};
 pub use client::PipelineClient;
-pub use custom::{Converter, NoConverter, has_conversion_webhook, shown_locally};
+pub use custom::{Converter, has_conversion_webhook, shown_locally};
 pub use departure::Departure;
 pub use escalation::check as check_escalation;
 pub use execute::{Written, is_stale_term, store_error};

@@ -17,19 +17,18 @@ pub(super) mod volumes;
 
 use std::collections::BTreeSet;
 
+pub(crate) use annotations::{adopt_app_armor, app_armor_profile};
+pub(crate) use containers::resource;
+pub(crate) use parts::{EPHEMERAL_CONTAINERS, RESIZE};
+pub(crate) use scheduling::{node_selector, taints, tolerations};
 use serde_json::{Map, Value};
+pub(crate) use status::validate_status_update;
+pub(crate) use update::validate_update;
 
 use super::{Fields, Path, Report, metadata, rules};
 use crate::names;
 use crate::object::Object;
 use crate::status::FieldError;
-
-pub(crate) use annotations::{adopt_app_armor, app_armor_profile};
-pub(crate) use containers::resource;
-pub(crate) use parts::{EPHEMERAL_CONTAINERS, RESIZE};
-pub(crate) use scheduling::{node_selector, taints, tolerations};
-pub(crate) use status::validate_status_update;
-pub(crate) use update::validate_update;
 
 /// Annotation of Pods that a node runs from its own files.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -316,21 +315,6 @@ fn dns_config(report: &mut Report, spec: &Value, path: &Path) {
             report.required(&path.child("options").index(at), "must not be empty");
         }
     }
-}
-
-/// Rules for the body of `pods/binding`.
-#[must_use]
-pub fn validate_binding(binding: &Object) -> Vec<FieldError> {
-    let mut report = Report::default();
-    let target = binding.at("target");
-    let path = Path::root("target");
-    if !matches!(target.text("kind"), "" | "Node") {
-        report.not_supported(&path.child("kind"), target.text("kind"), &["Node", "<empty>"]);
-    }
-    if target.text("name").is_empty() {
-        report.required(&path.child("name"), "");
-    }
-    report.errors
 }
 
 #[cfg(test)]

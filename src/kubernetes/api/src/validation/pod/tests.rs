@@ -733,16 +733,3 @@ fn containers_run_again_as_they_are_told() {
         assert_eq!(statuses(policy.clone(), code), problems, "{policy} after {code}");
     }
 }
-
-#[test]
-fn bindings_name_a_node() {
-    let binding = |value: Value| texts(validate_binding(&Object::from_value(value).expect("an object")));
-    fine(binding(json!({"target": {"kind": "Node", "name": "n"}})));
-    assert_eq!(
-        binding(json!({"target": {"kind": "Pod"}})),
-        [
-            "target.kind: Unsupported value: \"Pod\": supported values: \"Node\", \"<empty>\"",
-            "target.name: Required value",
-        ]
-    );
-}

@@ -41,16 +41,6 @@ pub trait Converter: Send + Sync + 'static {
     async fn post(&self, client_config: &Value, body: &Value) -> Result<Value, String>;
 }
 
-/// A server without a client for webhooks.
-pub struct NoConverter;
-
-#[async_trait]
-impl Converter for NoConverter {
-    async fn post(&self, _: &Value, _: &Value) -> Result<Value, String> {
-        Err("this server has no client for webhooks".to_owned())
-    }
-}
-
 pub(crate) fn conversion_client(client_config: &Value) -> Result<ClientConfig, OutboundError> {
     Ok(ClientConfig::parse(client_config)?.with_query(&format!("timeout={}s", CONVERSION_TIMEOUT.as_secs())))
 }

@@ -10,13 +10,11 @@ mod convert;
 
 use std::sync::Arc;
 
-use barque_api::crd;
-use barque_api::{Object, Reason, Resource, StatusError};
+use barque_api::{Object, Reason, Resource, StatusError, crd};
 use barque_store::{Draft, Key, Precondition, Record, Snapshot};
-
 pub(super) use catalog::Catalog;
+pub use convert::Converter;
 pub(super) use convert::conversion_client;
-pub use convert::{Converter, NoConverter};
 
 use super::{Pipeline, RequestContext, Target, Written, model};
 
