@@ -135,7 +135,7 @@ fn is_certificate(pem: &str) -> bool {
 }
 
 fn read(file: &Path) -> String {
-    barque_input::text::read(file).unwrap_or_default()
+    barque_pki::read_pem(file).unwrap_or_default()
 }
 
 /// Takes over whom to trust; true if that was news. `held` is what the file said

@@ -44,11 +44,10 @@ mod proto {
 
 pub use api::{Host, Request};
 pub use error::Error;
-pub use iscsi::is_writable_iscsi;
 pub use manager::{Manager, Settings};
 pub use mounted::Mounted;
 pub use record::recorded_mounts;
-pub use release::{release_built_in, release_iscsi};
+pub use release::release_built_in;
 pub use source::is_writable_disk;
 pub use stats::{Usage, VolumeStats};
 pub use volume::Volume;

@@ -7,19 +7,10 @@ use crate::csi::builtin::failure::Failure;
 use crate::csi::builtin::task::unpublish;
 use crate::csi::record::Record;
 
-/// Unmounts the iSCSI volumes in a stopped agent's state directory, and logs out of their targets. It blocks.
-pub fn release_iscsi(state_dir: &Path) -> Result<(), Error> {
-    release(state_dir, |record| record.iscsi.is_some())
-}
-
-/// Like [`release_iscsi`], for the volumes of all built-in drivers.
+/// Unmounts the volumes of built-in drivers in a stopped agent's state directory, and unstages them. It blocks.
 pub fn release_built_in(state_dir: &Path) -> Result<(), Error> {
-    release(state_dir, |record| record.built_in().is_some())
-}
-
-fn release(state_dir: &Path, is_selected: fn(&Record) -> bool) -> Result<(), Error> {
     let mut records = Record::load_all(state_dir)?;
-    records.retain(|record| record.staged && is_selected(record));
+    records.retain(|record| record.staged && record.built_in().is_some());
     if records.is_empty() {
         return Ok(());
     }

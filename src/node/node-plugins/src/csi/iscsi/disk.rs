@@ -134,11 +134,6 @@ impl Disk {
     }
 }
 
-/// Whether a Pod's PersistentVolume is an `iscsi` volume that is mounted for writing.
-pub fn is_writable_iscsi(pod: &Pod, spec: &PersistentVolumeSpec) -> bool {
-    Disk::persistent(pod, spec).is_some_and(|disk| !disk.read_only)
-}
-
 fn is_name(name: &str) -> bool {
     name.len() <= MAX_NAME_BYTES
         && name.starts_with(char::is_alphanumeric)

@@ -17,5 +17,5 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{Disk, is_writable_iscsi};
+pub use disk::Disk;
 pub use task::lun_of;
