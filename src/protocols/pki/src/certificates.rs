@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_config::{CertificateSettings, TlsConfig};
+use barque_config::{ServerConfig, TlsConfig};
 use barque_model::k8s_openapi::jiff::Timestamp;
 use barque_model::world::World;
 use barque_outbound::{ClientIdentity, SharedIdentity};
@@ -133,7 +133,7 @@ pub fn authority_key(certificate: &Path) -> Option<PathBuf> {
 pub async fn keep(
     certificates: Certificates,
     front_proxy: SharedIdentity,
-    config: impl CertificateSettings,
+    config: ServerConfig,
     world: World,
     shutdown: CancellationToken,
 ) {
@@ -191,9 +191,9 @@ pub async fn keep(
 }
 
 /// The files that [`keep`] reloads.
-fn reloaded_files(own: &TlsConfig, config: &impl CertificateSettings) -> Vec<PathBuf> {
+fn reloaded_files(own: &TlsConfig, config: &ServerConfig) -> Vec<PathBuf> {
     let mut paths = vec![own.ca.clone(), own.certificate.clone(), own.key.clone()];
-    if let Some(front) = config.front_proxy() {
+    if let Some(front) = &config.front_proxy {
         paths.extend([front.certificate.clone(), front.key.clone()]);
     }
     paths
@@ -221,20 +221,20 @@ impl ReloadFailure {
 ///
 /// # Errors
 /// As [`Certificates::refresh`].
-pub fn take_changes(certificates: &Certificates, config: &impl CertificateSettings) -> Result<bool, TlsError> {
+pub fn take_changes(certificates: &Certificates, config: &ServerConfig) -> Result<bool, TlsError> {
     let changed = certificates.refresh()?;
-    if changed && let Err(error) = trust::cluster_id(config.data_dir(), &certificates.current().authority) {
+    if changed && let Err(error) = trust::cluster_id(&config.data_dir, &certificates.current().authority) {
         warn!(error = errors::chain(&error), "cannot save the trusted CAs");
     }
     Ok(changed)
 }
 
 /// The certificates of this master, each with its authority's certificate.
-fn renewable(config: &impl CertificateSettings) -> Vec<(CertificatePaths, PathBuf)> {
-    let own = config.tls();
+fn renewable(config: &ServerConfig) -> Vec<(CertificatePaths, PathBuf)> {
+    let own = &config.tls;
     let paths = CertificatePaths { certificate: own.certificate.clone(), key: own.key.clone() };
     let mut all = vec![(paths, own.ca.clone())];
-    if let Some(front) = config.front_proxy() {
+    if let Some(front) = &config.front_proxy {
         let paths = CertificatePaths { certificate: front.certificate.clone(), key: front.key.clone() };
         all.push((paths, front.ca.clone()));
     }
@@ -284,10 +284,10 @@ pub struct Shown {
 
 /// All certificates of this master. Files that cannot be read are left out:
 /// what is in use was read before.
-pub fn shown(config: &impl CertificateSettings) -> Vec<Shown> {
-    let own = config.tls();
+pub fn shown(config: &ServerConfig) -> Vec<Shown> {
+    let own = &config.tls;
     let mut named = vec![("authority", &own.ca, None), ("master", &own.certificate, Some(&own.ca))];
-    if let Some(front) = config.front_proxy() {
+    if let Some(front) = &config.front_proxy {
         named.push(("front-proxy-authority", &front.ca, None));
         named.push(("front-proxy", &front.certificate, Some(&front.ca)));
     }
@@ -310,8 +310,8 @@ pub fn shown(config: &impl CertificateSettings) -> Vec<Shown> {
 ///
 /// # Errors
 /// When a file cannot be read.
-pub fn front_proxy_identity(config: &impl CertificateSettings) -> Result<Option<ClientIdentity>, FileError> {
-    let Some(front) = config.front_proxy() else { return Ok(None) };
+pub fn front_proxy_identity(config: &ServerConfig) -> Result<Option<ClientIdentity>, FileError> {
+    let Some(front) = &config.front_proxy else { return Ok(None) };
     let certificate = files::read_text(&front.certificate)?;
     let key = files::read_text(&front.key)?;
     Ok(Some(ClientIdentity { certificate: Arc::from(certificate.as_bytes()), key: Arc::from(key.as_bytes()) }))
@@ -319,35 +319,11 @@ pub fn front_proxy_identity(config: &impl CertificateSettings) -> Result<Option<
 
 #[cfg(test)]
 mod tests {
-    use barque_config::{FrontProxyConfig, RequestHeaderConfig};
+    use barque_config::{ApiConfig, ClusterConfig};
     use barque_model::k8s_openapi::jiff::ToSpan;
 
     use super::*;
     use crate::authority::Subject;
-
-    /// A master without a front proxy.
-    struct Master {
-        data_dir: PathBuf,
-        tls: TlsConfig,
-    }
-
-    impl CertificateSettings for Master {
-        fn data_dir(&self) -> &Path {
-            &self.data_dir
-        }
-
-        fn tls(&self) -> &TlsConfig {
-            &self.tls
-        }
-
-        fn front_proxy(&self) -> Option<&FrontProxyConfig> {
-            None
-        }
-
-        fn request_header(&self) -> Option<&RequestHeaderConfig> {
-            None
-        }
-    }
 
     fn set_up() -> (tempfile::TempDir, TlsConfig) {
         tls::install_provider();
@@ -381,7 +357,9 @@ mod tests {
     #[test]
     fn the_authority_is_replaced_while_a_master_runs_and_stays_so_after_a_restart() {
         let (directory, tls) = set_up();
-        let config = Master { data_dir: directory.path().join("data"), tls: tls.clone() };
+        let listen = "127.0.0.1:0".parse().unwrap();
+        let (api, cluster) = (ApiConfig { listen, advertise: None }, ClusterConfig { listen, advertise: None });
+        let config = ServerConfig::minimal(1, "m1", directory.path().join("data"), api, cluster, tls.clone());
         let paths = CertificatePaths { certificate: tls.certificate.clone(), key: tls.key.clone() };
         let start = || trust::cluster_id(&config.data_dir, &std::fs::read_to_string(&tls.ca).unwrap());
         let id = start().unwrap();

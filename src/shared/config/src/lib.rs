@@ -22,7 +22,6 @@ mod images;
 mod ingress;
 mod leadership;
 mod load_balancers;
-mod master;
 pub mod migrate;
 mod nodeipam;
 mod nodes;
@@ -74,7 +73,6 @@ pub use leadership::LeadershipConfig;
 #[cfg(feature = "machine")]
 pub use load_balancers::check_vip_segment;
 pub use load_balancers::{AddressRange, InvalidAddressRange, LoadBalancersConfig, PoolConfig};
-pub use master::{BalancerSettings, CertificateSettings};
 pub use nodeipam::{IndivisibleNetwork, NodeIpamOptions, PodNetwork};
 pub use nodes::NodesConfig;
 pub use notifications::NotificationsConfig;

@@ -78,8 +78,8 @@ impl ClusterSettings {
 
     /// Completes the settings that a user submits in place of `current`.
     ///
-    /// A [`RETIRED`] key that they leave out keeps its value, and an option of [`IMPLIED`] that they unset becomes
-    /// true, as it would be in a new cluster.
+    /// A [`RETIRED`] key that they leave out keeps its value. So does an option of [`IMPLIED`] that is true:
+    /// whoever unsets it, or its section, expects the default of a new cluster. Unsetting never turns one on.
     ///
     /// # Errors
     /// If they give a retired key a new value other than true.
@@ -94,7 +94,7 @@ impl ClusterSettings {
             }
         }
         for option in IMPLIED {
-            if is_unset(self, option) && !is_unset(current, option) {
+            if is_unset(self, option) && current.get(option) == Some(&Value::Bool(true)) {
                 self.set(option, Value::Bool(true));
             }
         }
@@ -139,7 +139,8 @@ mod tests {
             (on, off, None),
             ("{}", off, None),
             ("{}", "{}", Some("{}")),
-            ("ingress: {enabled: false, image: a}", "{}", Some("ingress: {enabled: true}")),
+            ("ingress: {enabled: true, image: a}", "{}", Some("ingress: {enabled: true}")),
+            ("ingress: {enabled: false}", "{}", Some("{}")),
             ("loadBalancers: {enabled: true}", "loadBalancers: {}", Some("loadBalancers: {enabled: true}")),
             ("ingress: {enabled: true}", "ingress: {enabled: false}", Some("ingress: {enabled: false}")),
         ] {

@@ -32,6 +32,7 @@ pub fn flags(config: &ServerConfig) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut effective = config.with_effective_values();
     effective.ingress.enabled = Some(config.ingress.is_enabled());
+    effective.load_balancers.enabled = Some(config.serves_load_balancers());
     add("", &effective.document(), &mut all);
     migrate::add_flags(&mut all);
     all

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use barque_input::{Problem, from_value};
 use barque_model::member::MemberRole;
@@ -22,10 +22,9 @@ use crate::ports::PortsConfig;
 use crate::scheduler::SchedulerConfig;
 use crate::{
     AcmeConfig, AddressHookConfig, ApiConfig, AuditConfig, AuthConfig, AuthorizationConfig, BackupConfig,
-    BalancerSettings, CertificateSettings, ClusterConfig, ConfigError, FailoverConfig, FenceCommandConfig,
-    FrontProxyConfig, IngressConfig, LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, PublishConfig,
-    RequestHeaderConfig, ServicesConfig, StorageConfig, TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig,
-    VolumesConfig, WireGuardConfig, migrate,
+    ClusterConfig, ConfigError, FailoverConfig, FenceCommandConfig, FrontProxyConfig, IngressConfig,
+    LoadBalancersConfig, LogConfig, MemberConfig, PodNetworksConfig, PublishConfig, ServicesConfig, StorageConfig,
+    TimingsConfig, TlsConfig, TracingConfig, UpgradesConfig, VolumesConfig, WireGuardConfig, migrate,
 };
 
 /// More often than this connections cost more than they are worth; upstream's
@@ -280,8 +279,8 @@ impl ServerConfig {
         self.failover.drain_unfit_masters.unwrap_or(true)
     }
 
-    /// A copy in which the options that may be unset have the value that is in effect. An unset
-    /// `ingress.enabled` stays so, because it means neither true nor false.
+    /// A copy in which the options that may be unset have the value that is in effect. Add-ons that are
+    /// off stay unset, because only `false` takes back what other masters have set up.
     pub(crate) fn with_effective_values(&self) -> Self {
         let (for_nodes, replace_after) = (self.failover.for_nodes(), self.failover.replace_after());
         let mut config = self.clone();
@@ -304,7 +303,7 @@ impl ServerConfig {
         };
         config.nodes.mount_namespaces = Some(self.nodes.mounts_namespaces());
         config.ports.all_addresses = Some(self.ports.serves_all_addresses());
-        config.load_balancers.enabled = Some(self.serves_load_balancers());
+        config.load_balancers.enabled = self.serves_load_balancers().then_some(true).or(self.load_balancers.enabled);
         let volumes = &mut config.backup.get_or_insert_default().volumes;
         volumes.verify_every_minutes = Some(volumes.verify_minutes());
         config
@@ -469,49 +468,5 @@ impl ServerConfig {
             self.pod_networks.check_host(name, address)?;
         }
         Ok(())
-    }
-}
-
-impl CertificateSettings for ServerConfig {
-    fn data_dir(&self) -> &Path {
-        &self.data_dir
-    }
-
-    fn tls(&self) -> &TlsConfig {
-        &self.tls
-    }
-
-    fn front_proxy(&self) -> Option<&FrontProxyConfig> {
-        self.front_proxy.as_ref()
-    }
-
-    fn request_header(&self) -> Option<&RequestHeaderConfig> {
-        self.auth.request_header.as_ref()
-    }
-}
-
-impl BalancerSettings for ServerConfig {
-    fn is_enabled(&self) -> bool {
-        self.serves_load_balancers()
-    }
-
-    fn load_balancers(&self) -> &LoadBalancersConfig {
-        &self.load_balancers
-    }
-
-    fn services(&self) -> &ServicesConfig {
-        &self.services
-    }
-
-    fn pod_networks(&self) -> &PodNetworksConfig {
-        &self.pod_networks
-    }
-
-    fn listeners(&self) -> [SocketAddr; 2] {
-        [self.api.listen, self.cluster.listen]
-    }
-
-    fn wireguard_port(&self) -> Option<u16> {
-        self.wireguard.for_nodes().filter(|it| it.enabled).map(|it| it.port)
     }
 }

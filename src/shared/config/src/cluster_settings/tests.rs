@@ -105,7 +105,7 @@ fn masters_that_behave_alike_have_equal_digests() {
         "defaults: 1, releases: {strict: false}",
         "failover: {rebalance: true, terminationDelayMs: 2000, replaceAfterSeconds: 15}, images: {backUp: true}",
         "backup: {directory: /b, volumes: {verifyEveryMinutes: 1440}}, nodes: {mountNamespaces: true}",
-        "admission: {enable: [NamespaceIsolation]}, loadBalancers: {enabled: false}, ports: {allAddresses: false}",
+        "admission: {enable: [NamespaceIsolation]}, ports: {allAddresses: false}",
     ] {
         assert_eq!(of(more), of("zone: a"), "{more}");
     }
@@ -114,6 +114,7 @@ fn masters_that_behave_alike_have_equal_digests() {
         ("failover: {rebalance: false}", "failover"),
         ("backup: {enabled: false}", "backup"),
         ("ingress: {enabled: false}", "ingress"),
+        ("loadBalancers: {enabled: false}", "loadBalancers"),
         ("admission: {disable: [NamespaceIsolation]}", "admission"),
     ] {
         assert_eq!(of(more).keys().collect::<Vec<_>>(), [section]);
