@@ -277,7 +277,7 @@ pub const CHANGES: &[Change] = &[
         |facts| is_unset(facts, "images.pinComposeProjects"),
         Sentence::text("A Compose project's next apply pins its images, which restarts its services."),
         Sentence::new(
-            "first upgrade every copy of the command, also in CI, because an old one runs the project's Jobs again; \
+            "upgrade every copy of the command, also in CI, because masters may refuse that apply from an old one; \
              to decline, run `{}`",
             &["barque cluster config set images.pinComposeProjects=false"],
         ),
