@@ -4,6 +4,7 @@
 //! authorized and audited as if it were applied alone.
 
 mod changes;
+mod first_pins;
 mod history;
 mod hooks;
 mod options;
@@ -171,6 +172,17 @@ impl Api {
                     item.context.permission = Some(permission);
                 }
                 Err(error) => item.address = Err(error),
+            }
+        }
+        if call.uri.path() == APPLY_PATH && first_pins::may_repeat_tasks(&call.headers) {
+            // The apply has just passed a read barrier.
+            let snapshot = self.pipeline.snapshot(Consistency::Any).await?;
+            for item in items.iter_mut().filter(|item| !item.deletes()) {
+                if let Ok(address) = &item.address
+                    && let Err(error) = first_pins::check(&snapshot, &address.key, &item.document)
+                {
+                    item.address = Err(error);
+                }
             }
         }
 
