@@ -303,7 +303,7 @@ enum Objects {
 }
 
 impl Envelope {
-    /// With version 0, or an earlier release would take the lack of objects for an assignment.
+    /// With version 0, so that the lack of objects passes for no assignment if the journal is lost.
     fn without_objects(assignments: &Assignments) -> Self {
         Self {
             format: FORMAT,

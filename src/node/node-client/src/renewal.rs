@@ -106,7 +106,7 @@ async fn renew(masters: &Masters, tls: &Tls) -> Result<(), RenewalError> {
     Ok(())
 }
 
-/// Replaces an outdated certificate at the master that offered it, since others may run an older release.
+/// Replaces an outdated certificate at the master that offered it, since during an upgrade others may issue the old form.
 /// The key stays, so no connection meets files that do not match.
 async fn reissue(masters: &Masters, master: String, tls: &Tls) -> Result<(), RenewalError> {
     let key = KeyPair::from_pem(&read(&tls.key))?;

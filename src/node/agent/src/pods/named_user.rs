@@ -6,7 +6,7 @@ use super::model::Desired;
 
 /// Annotation of a Pod: `user[:group]` of its first container, in place of the image's.
 const ANNOTATION: &str = "barque.dev/user";
-/// Label of a node that honours the annotation. Pods select it, since older agents would use the image's user.
+/// Label of a node that honours the annotation. Stored Pod templates select it.
 const LABEL: &str = "barque.dev/named-users";
 
 /// Labels the node.

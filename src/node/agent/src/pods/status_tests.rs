@@ -196,7 +196,7 @@ fn transition_times_and_foreign_conditions_stay() {
         up["conditions"].as_array().expect("a list").iter().find(|c| c["type"] == kind).expect(kind)
             ["lastTransitionTime"].clone()
     };
-    assert!(!up.to_string().contains("example.com/gate"), "older masters would store the stale copy");
+    assert!(!up.to_string().contains("example.com/gate"), "the agent's copy may be stale");
     assert_eq!(time("PodScheduled"), "2020-01-01T00:00:00Z");
     assert_eq!(time("Ready"), "2020-01-02T00:00:00Z");
     assert_eq!(time("ContainersReady"), "2023-11-14T22:13:25Z");

@@ -84,8 +84,8 @@ impl Disk {
         }
     }
 
-    /// What releases up to 0.4.0 read: they know no journal.
-    fn load_as_released(&self, key: &StateKey) -> Assignments {
+    /// What is left if the journal is lost.
+    fn load_without_journal(&self, key: &StateKey) -> Assignments {
         decode(&self.state_file, key).unwrap().0
     }
 
@@ -137,7 +137,7 @@ fn a_power_cut_at_any_write_loses_at_most_the_latest_statuses() {
             let mut check = |disk: &Disk, allowed: &[Assignments]| {
                 let found = disk.after_power_cut(&mut random).load(&node.key);
                 // The fence is lifted in two writes, and holds until the second.
-                let is_fenced = found.fenced && disk.load_as_released(&node.key).fenced;
+                let is_fenced = found.fenced && disk.load_without_journal(&node.key).fenced;
                 let matches = |it: &Assignments| Assignments { fenced: it.fenced || is_fenced, ..it.clone() } == found;
                 assert!(allowed.iter().any(matches), "seed {seed}: {found:?}");
             };
@@ -162,7 +162,7 @@ fn a_power_cut_at_any_write_loses_at_most_the_latest_statuses() {
             assert_eq!(disk.load(&node.key), node.state, "seed {seed}: a crash of the agent loses nothing");
             let header = Assignments { version: 0, objects: [].into(), ..node.state.clone() };
             let expected = if flush == Flush::Whole { &node.state } else { &header };
-            assert_eq!(&disk.load_as_released(&node.key), expected, "seed {seed}");
+            assert_eq!(&disk.load_without_journal(&node.key), expected, "seed {seed}");
         }
     }
 }

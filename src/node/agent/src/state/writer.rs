@@ -19,7 +19,7 @@ pub(crate) enum Flush {
     Changes,
     /// Also compacts a journal that holds an old Secret.
     Purge,
-    /// Everything into the state file, where earlier releases find it. The journal is removed.
+    /// Everything into the state file. The journal is removed, with the old Secrets in it.
     Whole,
 }
 
