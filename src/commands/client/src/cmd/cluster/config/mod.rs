@@ -99,9 +99,9 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
         }
         ConfigAction::Undo { to, change } => {
             let versions = api::overview(&remote, GetSettings { history: true, secrets: false }).await?.versions;
-            let (current, mut earlier) = undo_target(&versions, to)?;
-            for option in keep_implied(&mut earlier.settings, &current.settings) {
-                errln!("warning: {option} keeps its value, because version {} does not set it", earlier.version);
+            let (current, earlier) = undo_target(&versions, to)?;
+            for option in staying_on(&earlier.settings, &current.settings) {
+                errln!("warning: {option} stays on, because version {} does not set it to false", earlier.version);
             }
             rollout(change).change(current, earlier.settings, &format!("undo to version {}", earlier.version)).await?;
         }
@@ -163,17 +163,10 @@ fn undo_target(versions: &[Version], to: Option<u64>) -> Result<(&Version, Versi
     Ok((current, target))
 }
 
-/// Gives the options of [`IMPLIED`] that `earlier` lacks their current value, and names them. Whether they were on
-/// depended on the masters' files, and a guess would open a port or take the ingress add-on away.
-fn keep_implied(earlier: &mut ClusterSettings, current: &ClusterSettings) -> Vec<&'static str> {
-    let mut kept = Vec::new();
-    for option in IMPLIED {
-        if let (None, Some(value)) = (earlier.get(option), current.get(option)) {
-            earlier.set(option, value.clone());
-            kept.push(option);
-        }
-    }
-    kept
+/// The options that an undo does not take back, because [`ClusterSettings::follow`] keeps them on.
+fn staying_on(earlier: &ClusterSettings, current: &ClusterSettings) -> Vec<&'static str> {
+    let stays = |option: &&str| earlier.get(option).is_none() && current.get(option) == Some(&Value::Bool(true));
+    IMPLIED.into_iter().filter(stays).collect()
 }
 
 fn history(versions: &[Version]) -> String {
@@ -211,12 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn an_undo_opens_no_port_that_no_version_asked_for() {
+    fn an_undo_opens_no_port_and_names_what_stays_on() {
         let (mut earlier, mut current) = (ClusterSettings::default(), ClusterSettings::default());
         assign(&mut current, "ingress.enabled=false").unwrap();
-        assert_eq!(keep_implied(&mut earlier, &current), ["ingress.enabled"]);
+        assign(&mut current, "loadBalancers.enabled=true").unwrap();
+        assert_eq!(staying_on(&earlier, &current), ["loadBalancers.enabled"]);
         earlier.follow(&current).unwrap();
-        assert_eq!(json!(earlier), json!({"ingress": {"enabled": false}}));
+        assert_eq!(json!(earlier), json!({"loadBalancers": {"enabled": true}}));
     }
 
     #[test]
