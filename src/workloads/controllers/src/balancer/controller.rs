@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Service};
 use barque_api::k8s_openapi::api::discovery::v1::EndpointSlice;
-use barque_config::BalancerSettings;
+use barque_config::ServerConfig;
 use barque_network::probe::PROBE_PORT;
 use barque_network::records::Protocol;
 use barque_network::services::{SERVICE_NAME, gets_traffic, is_ready};
@@ -40,54 +40,42 @@ pub type Masters = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// The controller, as a leader duty. When load balancers are switched off, it only
 /// takes back the addresses that it assigned earlier.
-pub struct LoadBalancers<C: ?Sized = dyn BalancerSettings> {
+#[derive(Clone)]
+pub struct LoadBalancers {
     /// This master's configuration.
-    pub config: Arc<C>,
+    pub config: Arc<ServerConfig>,
     /// Tells which machines have died.
     pub liveness: Arc<dyn Liveness>,
     /// Addresses and ports that no Service may capture.
     pub masters: Masters,
 }
 
-// A derived implementation would require `C: Clone`.
-impl<C: ?Sized> Clone for LoadBalancers<C> {
-    fn clone(&self) -> Self {
-        Self {
-            config: Arc::clone(&self.config),
-            liveness: Arc::clone(&self.liveness),
-            masters: Arc::clone(&self.masters),
-        }
-    }
-}
-
 /// The ports that the machines need, each with its user, and the masters' addresses. See [`Masters`].
-pub fn own<C: BalancerSettings + ?Sized>(
-    config: &C,
-    masters: &[String],
-) -> (BTreeMap<(Protocol, u16), String>, Vec<IpAddr>) {
+pub fn own(config: &ServerConfig, masters: &[String]) -> (BTreeMap<(Protocol, u16), String>, Vec<IpAddr>) {
     let cluster = configured(config, masters);
     (cluster.used_ports, cluster.used_addresses.into_keys().collect())
 }
 
 /// The pools, and what Barque itself uses.
-fn configured<C: BalancerSettings + ?Sized>(config: &C, masters: &[String]) -> Cluster {
+fn configured(config: &ServerConfig, masters: &[String]) -> Cluster {
     let mut cluster = Cluster {
-        pools: config.load_balancers().pools.clone(),
-        node_ports: config.services().node_ports().ok(),
+        pools: config.load_balancers.pools.clone(),
+        node_ports: config.services.node_ports().ok(),
         ..Cluster::default()
     };
     let mut reserve = |protocol, number, user: &str| cluster.used_ports.insert((protocol, number), user.to_owned());
     for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
-        for number in &config.load_balancers().reserved_ports {
+        for number in &config.load_balancers.reserved_ports {
             reserve(protocol, *number, "the machines (loadBalancers.reservedPorts)");
         }
     }
     reserve(Protocol::Tcp, PROBE_PORT, "the agents");
-    reserve(Protocol::Udp, config.pod_networks().vxlan_port, "the Pod network");
-    for number in config.wireguard_port().into_iter().flat_map(|port| [port, port.saturating_add(1)]) {
+    reserve(Protocol::Udp, config.pod_networks.vxlan_port, "the Pod network");
+    let wireguard = config.wireguard.for_nodes().filter(|it| it.enabled);
+    for number in wireguard.into_iter().flat_map(|it| [it.port, it.port.saturating_add(1)]) {
         reserve(Protocol::Udp, number, "the Pod network");
     }
-    let own = config.listeners().map(|it| it.to_string());
+    let own = [config.api.listen, config.cluster.listen].map(|it| it.to_string());
     for (host, port) in masters.iter().chain(&own).filter_map(|it| it.rsplit_once(':')) {
         if let Ok(number) = port.parse() {
             reserve(Protocol::Tcp, number, "the masters");
@@ -100,22 +88,22 @@ fn configured<C: BalancerSettings + ?Sized>(config: &C, masters: &[String]) -> C
 }
 
 #[async_trait]
-impl<C: BalancerSettings + ?Sized> Duty for LoadBalancers<C> {
+impl Duty for LoadBalancers {
     fn name(&self) -> &'static str {
         NAME
     }
 
     async fn run(&self, context: DutyContext) {
         // Other masters may have opted in already: a failover must not take their addresses away.
-        if !self.config.is_enabled() && self.config.load_balancers().enabled.is_none() {
+        if !self.config.serves_load_balancers() && self.config.load_balancers.enabled.is_none() {
             return context.token.revoked().await;
         }
         run_controller(Arc::new(Balancer::new(self.clone())), context).await;
     }
 }
 
-pub struct Balancer<C: ?Sized> {
-    options: LoadBalancers<C>,
+pub struct Balancer {
+    options: LoadBalancers,
     /// Those with external addresses, under the empty key.
     services: Index,
     /// By Service.
@@ -197,8 +185,8 @@ fn write(context: &ReconcileContext, service: &Record, placement: &Placement) ->
     })
 }
 
-impl<C: BalancerSettings + ?Sized> Balancer<C> {
-    pub fn new(options: LoadBalancers<C>) -> Self {
+impl Balancer {
+    pub fn new(options: LoadBalancers) -> Self {
         Self {
             options,
             services: Index::new(SERVICES, |service| is_external(service).then(|| "".into()).into_iter().collect()),
@@ -211,7 +199,10 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
     }
 
     pub fn request(&self, picture: &Picture, record: &Record) -> Option<Request> {
-        if !self.options.config.is_enabled() || !status::is_ours(record.object()) || record.object().is_terminating() {
+        if !self.options.config.serves_load_balancers()
+            || !status::is_ours(record.object())
+            || record.object().is_terminating()
+        {
             return None;
         }
         let mut request = Request::of(record.key().object.to_string(), &*record.typed::<Service>().ok()?);
@@ -318,7 +309,7 @@ impl<C: BalancerSettings + ?Sized> Balancer<C> {
     }
 }
 
-impl<C: BalancerSettings + ?Sized> Controller for Balancer<C> {
+impl Controller for Balancer {
     fn name(&self) -> &'static str {
         NAME
     }

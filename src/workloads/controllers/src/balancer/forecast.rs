@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use barque_config::BalancerSettings;
 use barque_runtime::forecast::{Forecast, Forecaster, Forecasts, TakenPort};
 use barque_runtime::{Key, Picture};
 
@@ -15,14 +14,14 @@ use crate::balancer::plan::plan;
 /// Ports that are tried as the alternative to a taken one.
 const MAX_ALTERNATIVES: u16 = 1_000;
 
-impl<C: BalancerSettings + ?Sized> LoadBalancers<C> {
+impl LoadBalancers {
     /// Tells what this controller would decide.
     pub fn forecaster(&self) -> Arc<dyn Forecaster> {
         Arc::new(Balancer::new(self.clone()))
     }
 }
 
-impl<C: BalancerSettings + ?Sized> Forecaster for Balancer<C> {
+impl Forecaster for Balancer {
     fn forecast(&self, picture: &Picture) -> Forecasts {
         // The index knows no uncommitted Services.
         let services = oldest_first(picture.list(SERVICES, None).filter(|it| is_external(it)).cloned().collect());

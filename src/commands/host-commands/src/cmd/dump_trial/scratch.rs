@@ -217,7 +217,7 @@ impl Source<'_> {
         if let Some(affinity) = self.node_affinity() {
             spec["affinity"] = json!({"nodeAffinity": affinity});
         }
-        // An older agent would put the dump into the volume instead of loading it.
+        // Only these nodes load dumps; a simulated one does not.
         spec["nodeSelector"][NODE_LABEL] = json!("true");
         spec["restartPolicy"] = json!("Never");
         spec["terminationGracePeriodSeconds"] = json!(1);

@@ -34,12 +34,6 @@ fn origin(pod: &Pod, snapshot: &Snapshot) -> Option<PodTemplateSpec> {
     serde_json::from_value(revision.data.as_ref()?.0.get("spec")?.get("template")?.clone()).ok()
 }
 
-/// An agent of 0.2.0 runs such a Pod without a lease, even if it can move.
-fn may_have_local_volume(pod: &Pod, snapshot: &Snapshot) -> bool {
-    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.ephemeral.is_some())
-        || twins::volumes(snapshot, pod).iter().any(|(_, it)| it.spec.as_ref().is_some_and(|spec| spec.local.is_some()))
-}
-
 /// An agent takes a Pod out of its lease when it finds a host path on its own disk, and reports that only afterwards.
 fn may_have_left_lease(pod: &Pod, node: &Node, snapshot: &Snapshot) -> bool {
     let Some(storage) = NodeStorage::of(node) else { return false };
@@ -60,7 +54,6 @@ fn needs_lease_and_can_leave(pod: &Pod, node: &Node, snapshot: &Snapshot) -> boo
     opts_in(pod.metadata.annotations.as_ref())
         && pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
         && twins::tie(snapshot, pod).is_none()
-        && !may_have_local_volume(pod, snapshot)
         && !may_have_left_lease(pod, node, snapshot)
         && repelling.any(|taint| !tolerations().any(|toleration| tolerates(toleration, taint)))
         && origin(pod, snapshot).is_some_and(was_created_so)
