@@ -16,6 +16,11 @@ pub fn revision_details(message: &str) -> RevisionDetails {
     }
 }
 
+/// Whether a timeline entry without a finding's key tells of this problem.
+pub fn is_entry_about(text: &str, problem: &str) -> bool {
+    text.starts_with(problem)
+}
+
 /// The cause of a restore's error that was stored without one.
 pub(crate) fn restore_cause(error: &str) -> Cause {
     if error.contains("there is no room for the copy") {
