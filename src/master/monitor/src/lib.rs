@@ -5,7 +5,6 @@
 
 mod incident;
 mod leader;
-mod migrate;
 mod mute;
 mod outages;
 mod quorum;

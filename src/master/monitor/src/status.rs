@@ -3,12 +3,13 @@
 use barque_admin::findings::{Area, Finding, Health, Severity};
 use barque_admin::timeline::Timeline;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::migrate;
 use barque_api::world::format_time;
 use barque_notify::Receivers;
 use barque_store::Snapshot;
 
 use crate::incident::RECEIVER_FAILING;
-use crate::{migrate, mute, records};
+use crate::{mute, records};
 
 const REMEDY: &str = "check that server and notifications.receiversFile, and run `barque cluster notifications test`";
 
@@ -71,7 +72,8 @@ pub fn mark_open(timeline: &mut Timeline, snapshot: &Snapshot, since: Timestamp)
     for incident in records::incidents(snapshot).filter(|it| it.ended.is_none() && it.is_recorded) {
         let (key, start, mut is_shown) = (incident.finding.key(), incident.start(), false);
         for entry in &mut timeline.entries {
-            let is_own = entry.finding == key || migrate::is_keyless_entry_of(entry, &incident.finding);
+            let is_own = entry.finding == key
+                || (entry.finding.is_empty() && migrate::is_entry_about(&entry.text, &incident.finding.problem));
             if is_own && entry.time.parse::<Timestamp>().ok() >= start {
                 (entry.open, is_shown) = (true, true);
             }

@@ -110,11 +110,7 @@ fn autoscaler(config: &AutoscalingConfig) -> AutoscalerOptions {
 }
 
 /// The controller of LoadBalancer Services.
-pub fn load_balancers(
-    config: &ServerConfig,
-    store: RaftStore,
-    liveness: Arc<MachineMonitor>,
-) -> LoadBalancers<ServerConfig> {
+pub fn load_balancers(config: &ServerConfig, store: RaftStore, liveness: Arc<MachineMonitor>) -> LoadBalancers {
     let masters = Arc::new(move || master_addresses(&store));
     LoadBalancers { config: Arc::new(config.clone()), liveness, masters }
 }

@@ -6,7 +6,6 @@ mod cluster_port;
 mod duties;
 mod fencing;
 mod metrics;
-mod migrate;
 mod node_access;
 mod node_links;
 mod otlp;

@@ -19,7 +19,7 @@ use barque_certificates::acme::challenges::ChallengePaths;
 use barque_certificates::kubeconfigs::Kubeconfigs;
 use barque_certificates::renewals::{CertificatesPage, Issuer, ReservedNames};
 use barque_cluster_backups::{self as backup, BackupPaths, Backups};
-use barque_config::{ServerConfig, overrides, switched_off};
+use barque_config::{ServerConfig, migrate, overrides, switched_off};
 use barque_master_core::error::ServerError;
 use barque_master_core::fitness::Fitness;
 use barque_master_core::nodes::NodeStreams;
@@ -58,7 +58,7 @@ use crate::node_access::Reviewer;
 use crate::tokens::PodTokenIssuer;
 use crate::usage::UsageMetrics;
 use crate::usage_history::UsageRecorder;
-use crate::{cluster_port, duties, metrics, migrate, otlp, reload, witness};
+use crate::{cluster_port, duties, metrics, otlp, reload, witness};
 
 /// Threads for Raft and the connections of other masters: no long list and no slow
 /// admission may delay a heartbeat. A second one applies while the first talks, but

@@ -6,7 +6,7 @@ use crate::store::RaftStore;
 /// Bounds each list in a description, which is sent every second.
 const MAX_NAMES: usize = 32;
 
-/// What a master reports about its links to the nodes. Earlier versions report the default.
+/// What a master reports about its links to the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeLinks {
     /// Nodes that respond to another master, but not to this one.

@@ -111,7 +111,7 @@ impl VolumePaths {
     ) -> Result<ImportPlace, StatusError> {
         self.may_import(user, &request.namespace).await?;
         let (plan, snapshot) = (request.body, self.pipeline.snapshot(Consistency::Linearizable).await?);
-        // During an upgrade, a leader of an earlier version would give the claims empty volumes.
+        // As for a move, the restarts of another operation would interrupt the copy.
         self.operations.admit(&snapshot, Kind::VolumeMove)?;
         let mut total = 0_u64;
         for wanted in &plan.claims {
