@@ -1,7 +1,7 @@
 //! Why a replica does not open.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use barque_raft_model::envelope;
 use barque_raft_model::envelope::EnvelopeError;
