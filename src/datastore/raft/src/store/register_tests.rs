@@ -1,6 +1,6 @@
 //! Ids are used once.
 
-use barque_store::tables::{Table, registry};
+use barque_store::tables::{Table, is_removed, registry};
 use barque_store::{Limits, MemoryStore, Store};
 
 use super::*;
