@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barque_config::{ServerConfig, TlsConfig};
+use barque_config::TlsConfig;
 use barque_process::files::{self, FileError};
 use barque_raft_model::tls::master_of;
 use rustls::crypto::CryptoProvider;
@@ -117,7 +117,7 @@ pub fn verifier(authority: &str) -> Result<Arc<dyn ClientCertVerifier>, TlsError
 ///
 /// # Errors
 /// When a file cannot be used, or everybody could be such a proxy.
-pub fn front_proxy(config: &ServerConfig) -> Result<Option<Arc<FrontProxy>>, TlsError> {
+pub fn front_proxy(config: &barque_config::ServerConfig) -> Result<Option<Arc<FrontProxy>>, TlsError> {
     let Some(headers) = &config.auth.request_header else { return Ok(None) };
     let (own, proxies) = (files::read_text(&config.tls.ca)?, files::read_text(&headers.ca)?);
     if headers.allowed_names.is_empty() {
