@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::existing::{ADOPTED, SELECTED_NODE};
 use crate::images::CLAIMED_FOR;
 use crate::layout::{Layout, has_files, per_node_path};
+use crate::migrate::keeps_plain_variables;
 use crate::mounts::{self, Mount, Source, identity, name_for, name_in_project};
 use crate::node::{Node, quantity};
 use crate::private::{MARK, mark, unmark};
@@ -284,7 +285,7 @@ impl Storage {
         let (mut name, mut default_mode) = (name.to_owned(), READABLE);
         if !is_external {
             let (file, has_variables) = content(project, &definition)?;
-            is_secret |= has_variables && !project.keeps_earlier_form(service);
+            is_secret |= has_variables && !keeps_plain_variables(project, service);
             check_size(file.content.len()).map_err(|error| definition.error(error))?;
             definition.log.charge(key, file.content.len())?;
             if file.executable {

@@ -166,13 +166,6 @@ pub struct Blob {
     pub size: u64,
 }
 
-impl Blob {
-    /// From its fields.
-    pub fn new(digest: Digest, size: u64) -> Self {
-        Self { digest, size }
-    }
-}
-
 /// What an image consists of, as its sender claims. A node checks the claim against the files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
@@ -187,11 +180,6 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// From its fields.
-    pub fn new(name: Name, platform: String, config: Blob, layers: Vec<Blob>) -> Self {
-        Self { name, platform, config, layers }
-    }
-
     /// The size of each distinct file.
     pub fn files(&self) -> BTreeMap<&Digest, u64> {
         self.blobs().map(|blob| (&blob.digest, blob.size)).collect()
