@@ -9,6 +9,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use barque_api::Object;
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_model::clock;
 use barque_runtime::{
     Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record, WriteKind,
 };
@@ -16,7 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::{Map, Value, json};
 
-use crate::{clock, patch};
+use crate::patch;
 
 const SECRETS: &str = "secrets";
 const CONFIG_MAPS: &str = "configmaps";

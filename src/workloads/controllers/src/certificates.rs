@@ -16,7 +16,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::{clock, patch};
+use crate::patch;
+use crate::timers::Timers;
 
 const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
 /// An answered request is kept for this long.
@@ -142,11 +143,11 @@ impl Controller for Approving {
 }
 
 /// Deletes what is of no more use.
-pub struct Cleaner(Arc<dyn CertificateAuthority>, clock::Timers);
+pub struct Cleaner(Arc<dyn CertificateAuthority>, Timers);
 
 impl Cleaner {
     pub fn new(authority: Arc<dyn CertificateAuthority>) -> Self {
-        Self(authority, clock::Timers::default())
+        Self(authority, Timers::default())
     }
 
     /// How long a request is still kept.

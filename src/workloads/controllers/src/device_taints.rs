@@ -13,6 +13,7 @@ use barque_api::k8s_openapi::api::resource::v1::{
     DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice,
 };
 use barque_api::tolerations::tolerates_device;
+use barque_model::clock;
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, ObjectName, Picture, Planned, Reconcile,
     ReconcileContext,
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 
 use crate::indexes::{Indexes, Typed, decode, pool_key};
 use crate::resource_claims::{CLAIMS, has_claims};
-use crate::{clock, patch, pods};
+use crate::{patch, pods};
 
 const PODS: &str = "pods";
 /// Storage name of lists of devices.

@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_model::clock;
 use barque_runtime::{Batch, Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record};
 use barque_store::Revision;
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-use crate::{clock, patch};
+use crate::patch;
 
 /// Pause between looks.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -121,10 +122,12 @@ fn last_seen(record: &Record) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
     use super::*;
     use crate::testing::Cluster;
-    use serde_json::json;
-    use std::sync::Arc;
 
     const HOUR: Duration = Duration::from_hours(1);
 

@@ -14,7 +14,6 @@ pub mod balancer;
 mod binder;
 mod bootstrap_tokens;
 mod certificates;
-mod clock;
 mod compose_completions;
 mod compose_dependencies;
 #[cfg(test)]
@@ -65,6 +64,7 @@ mod storage_migration;
 mod template;
 #[cfg(test)]
 mod testing;
+mod timers;
 
 pub use account_tokens::SignToken;
 pub use api_endpoints::LiveMasters;

@@ -7,12 +7,13 @@ use barque_api::k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodSp
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_time;
+use barque_model::clock;
 use barque_runtime::{Event, ObjectName, Outline, Picture, Record, Write, WriteKind};
 use serde_json::json;
 
 use crate::indexes::{Indexes, Typed};
 use crate::owners::controller_of;
-use crate::{clock, patch};
+use crate::patch;
 
 /// Init containers that run beside the others.
 pub fn sidecars(spec: &PodSpec) -> impl Iterator<Item = &Container> {

@@ -10,13 +10,14 @@ use barque_api::resource::Verb;
 use barque_api::validation::Fields as _;
 use barque_api::world::format_time;
 use barque_api::{Reason, Resource, StatusError};
+use barque_model::clock;
 use barque_runtime::{
     Aftermath, Batch, Controller, Event, EventSource, ObjectName, Picture, Reconcile, ReconcileContext, Record, Write,
     WriteKind, resource_name,
 };
 use serde_json::{Value, json};
 
-use crate::{RegistrySource, clock, patch};
+use crate::{RegistrySource, patch};
 
 const MIGRATIONS: &str = "storageversionmigrations.storagemigration.k8s.io";
 /// A definition may be made after the migration that is about it.

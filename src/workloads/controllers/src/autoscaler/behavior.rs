@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use barque_api::k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
 use barque_api::k8s_openapi::jiff::Timestamp;
-
-use crate::clock;
+use barque_model::clock;
 
 /// Without a behaviour: more than this many replicas at once only if that is
 /// no more than twice as many.

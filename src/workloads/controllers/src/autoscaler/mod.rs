@@ -22,6 +22,7 @@ use barque_api::selector::LabelSelector;
 use barque_api::selector::Operator::{DoubleEquals, Equals};
 use barque_api::world::format_time;
 use barque_api::{Object, StatusError};
+use barque_model::clock;
 use barque_runtime::{
     Aftermath, Batch, Controller, Event, EventKind, EventNote, EventSource, EventType, ObjectName, Picture, Planned,
     Reconcile, ReconcileContext, Usage,
@@ -30,15 +31,14 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use self::behavior::{History, Limits, limit};
+pub use self::measure::{NoOutsideMetrics, OutsideMetrics};
 use self::metric::{Judged, Sources};
 use self::replicas::{Tolerances, Youth};
 use self::target::Target;
 use crate::duties::RegistrySource;
 use crate::indexes::{Indexes, Typed, decode};
+use crate::patch;
 use crate::selecting::place_of_pairs;
-use crate::{clock, patch};
-
-pub use self::measure::{NoOutsideMetrics, OutsideMetrics};
 
 const AUTOSCALERS: &str = "horizontalpodautoscalers.autoscaling";
 /// Pause before answers that are on their way are looked for.

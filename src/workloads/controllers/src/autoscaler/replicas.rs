@@ -9,8 +9,9 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Container, Pod};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::quantity::Quantity;
+use barque_model::clock;
 
-use crate::{clock, pods};
+use crate::pods;
 
 /// What was measured of one Pod.
 #[derive(Debug, Clone, Copy, PartialEq)]

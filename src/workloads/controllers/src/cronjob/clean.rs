@@ -1,10 +1,10 @@
 //! Deletes the oldest Jobs that have ended, beyond those to be kept.
 
 use barque_api::k8s_openapi::api::batch::v1::Job;
+use barque_model::clock;
 use barque_runtime::Batch;
 
 use super::Pass;
-use crate::clock;
 use crate::indexes::Typed;
 use crate::job::finished;
 

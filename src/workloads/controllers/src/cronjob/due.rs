@@ -6,9 +6,9 @@ use std::time::Duration;
 use barque_api::cron::Schedule;
 use barque_api::k8s_openapi::jiff::tz::TimeZone;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
+use barque_model::clock;
 
 use super::SLACK;
-use crate::clock;
 
 /// Missed times above which something must be wrong.
 const MANY: i64 = 100;

@@ -20,6 +20,7 @@ use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::k8s_openapi::jiff::tz::TimeZone;
 use barque_api::{Object, Reason};
+use barque_model::clock;
 use barque_runtime::{
     Batch, Controller, DeleteOptions, Event, EventNote, EventSource, EventType, ObjectName, OnFailure, Picture,
     Planned, Propagation, Reconcile, ReconcileContext, Record,
@@ -29,7 +30,7 @@ use serde_json::json;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::job::{JOBS, finished};
 use crate::owners::{self, controller_of};
-use crate::{clock, namespace, patch};
+use crate::{namespace, patch};
 
 const CRON_JOBS: &str = "cronjobs.batch";
 /// Annotation of a Job: the time for which it was made.

@@ -5,12 +5,13 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use barque_api::{Reason, StatusError};
+use barque_model::clock;
 use barque_runtime::{Aftermath, Batch, EventType, OnFailure, Reconcile, WriteKind};
 use serde_json::json;
 
 use super::history::{REVISION, Set};
 use super::{DEPLOYMENTS, Pass};
-use crate::{clock, namespace, patch};
+use crate::{namespace, patch};
 
 /// Added to a progress deadline, so that it has passed for sure when it is
 /// looked at.

@@ -15,6 +15,7 @@ use barque_api::Registry;
 use barque_api::k8s_openapi::api::core::v1::{Pod, PodCondition};
 use barque_api::k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use barque_model::clock;
 use barque_runtime::{
     Controller, Event, EventNote, EventSource, EventType, ObjectName, Outline, Picture, Reconcile, ReconcileContext,
     Record, Write, WriteKind,
@@ -25,7 +26,7 @@ use crate::duties::RegistrySource;
 use crate::endpointslice::without_unproven;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::selecting::Labels;
-use crate::{clock, labels, patch, pods};
+use crate::{labels, patch, pods};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
 /// An evicted Pod that is still there after this is no longer counted as

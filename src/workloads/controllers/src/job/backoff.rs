@@ -8,8 +8,9 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::Pod;
 use barque_api::k8s_openapi::jiff::{SignedDuration, Timestamp};
 use barque_model::backoff::Backoff;
+use barque_model::clock;
 
-use crate::{clock, pods};
+use crate::pods;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
 
@@ -65,9 +66,10 @@ pub fn after(successes: impl Iterator<Item = Timestamp>, failures: &[Timestamp],
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::testing::{pod_record, timestamp};
-    use serde_json::json;
 
     #[test]
     fn pauses_double_up_to_ten_minutes() {

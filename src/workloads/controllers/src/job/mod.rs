@@ -27,16 +27,15 @@ use barque_runtime::{
     Batch, Controller, Event, EventNote, EventSource, EventType, ObjectName, Picture, Planned, Reconcile,
     ReconcileContext, Write, WriteKind,
 };
+pub use orphans::JobPodFinalizers;
 use serde_json::json;
 
-use crate::clock::Timers;
 use crate::indexes::{Indexes, Typed, decode};
 use crate::owners::{self, Claim};
 use crate::pods::{Manager, PodView};
 use crate::replacement_backoff::ReplacementBackoff;
+use crate::timers::Timers;
 use crate::{labels, patch};
-
-pub use orphans::JobPodFinalizers;
 
 pub const JOBS: &str = "jobs.batch";
 const API_VERSION: &str = "batch/v1";

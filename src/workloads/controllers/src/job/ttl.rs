@@ -11,11 +11,12 @@ use barque_runtime::{
 
 use super::{JOBS, finished};
 use crate::indexes::decode;
-use crate::{clock, patch};
+use crate::patch;
+use crate::timers::Timers;
 
 /// See the module's documentation.
 #[derive(Default)]
-pub struct TtlAfterFinished(clock::Timers);
+pub struct TtlAfterFinished(Timers);
 
 impl Controller for TtlAfterFinished {
     fn name(&self) -> &'static str {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barque_api::k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use barque_model::clock;
 use barque_runtime::fencing::{LEASES, PodRef};
 use barque_runtime::{
     Batch, Controller, Event, EventKind, EventSource, EventType, Liveness, ObjectName, Outline, Picture, Planned,
@@ -22,7 +23,7 @@ use super::taints::{Patience, patience};
 use super::zones::{Zones, zone_of};
 use super::{Ears, Hearing, NODES, NodeLifecycleOptions, UNREACHABLE, all_nodes, gives_up, node_taints};
 use crate::indexes::{Indexes, Typed, decode};
-use crate::{clock, patch, pods};
+use crate::{patch, pods};
 
 /// See the module's documentation.
 pub struct TaintEvictionController {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::node_health::{FaultKind, Verdict};
 use barque_api::world::format_time;
+use barque_model::clock;
 use barque_runtime::{
     Batch, Controller, Event, EventNote, EventSource, EventType, Liveness, ObjectName, Picture, Planned, Reconcile,
     ReconcileContext, Record, Revision, Write, WriteKind,
@@ -23,7 +24,7 @@ use super::{
     ready, taints,
 };
 use crate::indexes::{Indexes, Typed, decode};
-use crate::{clock, patch, pods};
+use crate::{patch, pods};
 
 /// Key of the look at all nodes.
 const CLUSTER: &str = ":cluster";

@@ -14,6 +14,7 @@ use barque_api::k8s_openapi::api::coordination::v1::Lease;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::world::format_micro_time;
+use barque_model::clock;
 use barque_runtime::{
     Batch, Controller, Event, EventSource, Liveness, ObjectName, Picture, Reconcile, ReconcileContext, Record, Write,
     WriteKind,
@@ -23,7 +24,7 @@ use serde_json::json;
 
 use super::{Ears, Hearing, NODES, NodeLifecycleOptions, all_nodes};
 use crate::indexes::{Typed, decode};
-use crate::{clock, patch};
+use crate::patch;
 
 const LEASES: &str = "leases.coordination.k8s.io";
 const NAMESPACE: &str = "kube-node-lease";

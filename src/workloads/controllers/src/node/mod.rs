@@ -28,11 +28,8 @@ use std::time::Duration;
 use barque_api::k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_health::{FaultKind, Verdict};
+use barque_model::clock;
 use barque_runtime::{Liveness, ReconcileContext, Snapshot};
-
-use crate::clock;
-use crate::indexes::{Typed, decode};
-
 pub use brakes::Brake;
 pub use eviction::TaintEvictionController;
 pub use fencing::{FenceCommand, FenceError, Fencing, FencingOptions};
@@ -41,6 +38,8 @@ pub use leases::NodeLeaseController;
 pub use loss::{NodeLoss, Unreplaced};
 pub use restored::{is_absent_since_restore, nodes_after_restore};
 pub use unfit::unfit_nodes_duty;
+
+use crate::indexes::{Typed, decode};
 
 const NODES: &str = "nodes";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";

@@ -15,6 +15,7 @@ use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::node_health::Verdict;
 use barque_api::stuck::Stuck;
 use barque_api::tolerations::tolerates;
+use barque_model::clock;
 use barque_runtime::{ReconcileContext, Record, Snapshot, twins};
 
 use super::taints::{self, Patience, patience};
@@ -23,7 +24,7 @@ use crate::indexes::{Typed, decode};
 use crate::job::policy::replaces_only_failed;
 use crate::owners::controller_of;
 use crate::selecting::pairs;
-use crate::{clock, labels, pods};
+use crate::{labels, pods};
 
 /// What admission gives a Pod, unless the operator has configured another time.
 const DEFAULT_TOLERATION: Duration = Duration::from_mins(5);

@@ -14,11 +14,12 @@ use std::time::Duration;
 use barque_api::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use barque_api::stuck::is_rejected_by_node;
 use barque_model::backoff::Backoff;
+use barque_model::clock;
 use barque_runtime::{Event, EventKind, Outline, Record};
 use parking_lot::Mutex;
 
 use crate::owners::controller_of;
-use crate::{clock, pods};
+use crate::pods;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 /// The loss of a Pod of this age does not count. A loop of such Pods is slow by itself.

@@ -10,13 +10,14 @@ use barque_api::Object;
 use barque_api::k8s_openapi::api::core::v1::Node;
 use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::nfs_volumes::{self, DELETE_ON, FINALIZER, SUPPORTED};
+use barque_model::clock;
 use barque_runtime::{EventType, Reconcile, ReconcileContext, Record, Snapshot};
 use serde_json::{Value, json};
 
 use crate::binder::{VOLUMES, patched};
 use crate::indexes::{Typed, decode};
 use crate::node_volumes::NODES;
-use crate::{clock, patch};
+use crate::patch;
 
 /// How long one node tries before the next one does.
 pub const TURN: Duration = Duration::from_mins(2);

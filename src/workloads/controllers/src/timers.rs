@@ -1,4 +1,4 @@
-//! [`barque_model::clock`], and timers that began under a clock that was ahead.
+//! Timers that began under a clock that was ahead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
