@@ -194,10 +194,10 @@ fn a_volume_is_unused_until_a_pod_shows_that_it_was_set_up() {
     select(&mut cluster, "c", "n1");
     let set_up = |status: &str| json!({"conditions": [{"type": "PodReadyToStartContainers", "status": status}]});
     create_pod(&mut cluster, "p", set_up("False"));
-    assert_eq!(volume(&cluster).annotation(first_use::UNUSED), Some("true"));
+    assert_eq!(volume(&cluster).annotation(barque_api::node_volumes::UNUSED), Some("true"));
     cluster.patch_status(PODS, "default", "p", set_up("True"));
     cluster.settle();
-    assert_eq!(volume(&cluster).annotation(first_use::UNUSED), None);
+    assert_eq!(volume(&cluster).annotation(barque_api::node_volumes::UNUSED), None);
 }
 
 #[test]

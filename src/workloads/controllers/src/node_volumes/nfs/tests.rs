@@ -125,13 +125,13 @@ fn a_class_may_wait_for_the_first_pod_which_uses_the_volume() {
     cluster.patch(CLAIMS, "default", "c", json!({"metadata": {"annotations": {SELECTED_NODE: "n1"}}}));
     cluster.settle();
     assert_eq!(volume(&cluster).get(&["spec", "nodeAffinity"]), None);
-    assert_eq!(volume(&cluster).annotation(first_use::UNUSED), Some("true"));
+    assert_eq!(volume(&cluster).annotation(barque_api::node_volumes::UNUSED), Some("true"));
     let spec = json!({"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]});
     cluster.create(PODS, json!({"metadata": {"name": "p", "namespace": "default"}, "spec": spec}));
     let set_up = json!({"conditions": [{"type": "PodReadyToStartContainers", "status": "True"}]});
     cluster.patch_status(PODS, "default", "p", set_up);
     cluster.settle();
-    assert_eq!(volume(&cluster).annotation(first_use::UNUSED), None);
+    assert_eq!(volume(&cluster).annotation(barque_api::node_volumes::UNUSED), None);
 }
 
 #[test]
