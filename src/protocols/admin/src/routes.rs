@@ -2,8 +2,8 @@
 //! encode and retry by it.
 
 use barque_api::rbd::Ownership;
+use barque_api::routes::Pairs;
 pub use barque_api::routes::{Bytes, Raw, Route, escape, invalid_body, releases};
-use barque_api::routes::{Pairs, routes};
 use barque_api::volume_move::Move;
 use barque_support::Report as MachineReport;
 use barque_support::summary::Page;
@@ -27,7 +27,7 @@ use crate::volume_backups::{ClaimBackups, ClaimBackupsList, Deleted, RestoreRequ
 use crate::volume_copies::{VolumeCopy, VolumeCopyList};
 use crate::volumes::{Adoption, CephImageList, CheckMove, ImportPlace, ImportPlan, ImportProgress, VolumeList};
 
-routes! {
+barque_api::routes! {
     /// The CA certificates, PEM.
     GetCa {} = GET "/ca" => 200 Raw, Anyone, Always;
     /// The response to a pending ACME HTTP-01 challenge.
