@@ -64,7 +64,7 @@ pub fn must_keep_running(
     if let Some(head) = read_head(before, &release.namespace, &release.name)?
         && head.phase == Phase::Progressing
     {
-        uids.extend(head.details(before)?.must_keep_running);
+        uids.extend(head.details.must_keep_running);
         uids.retain(|uid| release.objects.iter().any(|it| it.uid == *uid));
     }
     for change in contents.iter().filter(|it| LASTING.contains(&it.member.storage.as_str())) {
