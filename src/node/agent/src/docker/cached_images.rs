@@ -13,6 +13,7 @@ use barque_proto::v1::{
     SaveImageRequest,
 };
 use bollard::Docker;
+use bollard::query_parameters::ExportImageOptions;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::{Semaphore, mpsc};
@@ -115,7 +116,7 @@ async fn export(docker: &Docker, id: &str, saves: &Semaphore, sender: mpsc::Send
     let turn = timeout(SAVE_TIMEOUT, saves.acquire()).await;
     let _slot = turn.map_err(|_| Status::unavailable("the node is busy saving other images"))?;
     let docker = docker.clone().with_timeout(SAVE_TIMEOUT);
-    let mut archive = docker.export_image(id).boxed();
+    let mut archive = docker.export_image(id, None::<ExportImageOptions>).boxed();
     loop {
         let mut data = match timeout(SAVE_TIMEOUT, archive.try_next()).await {
             Ok(Ok(Some(data))) => data,

@@ -279,7 +279,7 @@ impl Network {
     async fn follow(&self, member: &Member) {
         let (mut inputs, mut verdict) = (self.inputs.subscribe(), self.verdict.subscribe());
         let mut services = self.assigned_services.clone();
-        let mut dead = self.dead_peers();
+        let mut dead = self.dead.subscribe();
         let mut verify_at = Instant::now();
         let (mut encryption, mut was_dns_down) = (None, false);
         loop {

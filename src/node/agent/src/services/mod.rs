@@ -1,7 +1,7 @@
 //! Services on a node: their variables in containers, the way of packets to
 //! their endpoints, and their names.
 //!
-//! All of it is made from one table, [`Services`], which comes with the node's
+//! All of it is made from one table, [`Services`](barque_network::services::Services), which comes with the node's
 //! assignment. The rules for packets are those of [`barque_network`].
 
 pub mod dns;
@@ -11,7 +11,7 @@ pub mod proxy;
 pub mod rules;
 mod variables;
 
-use barque_network::services::{Services, is_ready};
+use barque_network::services::is_ready;
 
 pub use self::variables::variables;
 
@@ -20,10 +20,8 @@ pub(crate) mod testing {
     use std::sync::Arc;
 
     use barque_api::typed;
-    use barque_network::services::SERVICE_NAME;
+    use barque_network::services::{SERVICE_NAME, Services};
     use serde_json::{Value, json};
-
-    use super::*;
 
     /// Services from `{"name", "spec", "endpoints": [...], "ports": [...]}` in
     /// the namespace `ns`, or another one that is given, as labels and annotations may be.

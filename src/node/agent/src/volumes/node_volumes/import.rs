@@ -172,7 +172,6 @@ impl<R: BufRead> Unpacker<'_, R> {
             Kind::File { .. } => self.content(&File::create_new(&place)?, inode)?,
             Kind::Symlink { target } => symlink(OsStr::from_bytes(target), &place)?,
             Kind::Fifo => nix::unistd::mkfifo(&place, Mode::S_IRUSR).map_err(io::Error::from)?,
-            _ => return Err(ImportError::Malformed),
         }
         // First, because it clears the setuid bit.
         lchown(&place, Some(inode.uid), Some(inode.gid)).map_err(|error| {
