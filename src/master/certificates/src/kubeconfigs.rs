@@ -24,7 +24,6 @@ use barque_pki::revocation::Credential;
 use barque_process::errors::chain;
 use barque_process::tick;
 use barque_raft::RaftStore;
-use barque_settings_rollout as cluster_settings;
 use barque_store::Store;
 use nix::unistd::{getegid, geteuid};
 use parking_lot::Mutex;
@@ -136,7 +135,7 @@ impl Kubeconfigs {
     /// How kubeconfigs follow the virtual IP, once the cluster has settings and a new address has a holder.
     fn vip_move(&self) -> Option<VipMove> {
         let snapshot = self.store.view().snapshot();
-        let settings = cluster_settings::read_settings(&snapshot).ok()??;
+        let settings = barque_settings_rollout::read_settings(&snapshot).ok()??;
         let (held, masters) = (vip::addresses(&snapshot), self.masters());
         if self.config.vip.is_some_and(|vip| !held.contains(&vip)) {
             return None;
