@@ -387,7 +387,6 @@ impl World {
             }
             Accident::BackUpCluster => self.cluster_backup = (self.cluster.snapshot.clone(), self.bucket),
             Accident::RestoreCluster => self.restore_cluster(),
-            other => panic!("{other:?} is not modelled"),
         }
         Some(())
     }
