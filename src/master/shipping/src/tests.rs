@@ -191,7 +191,7 @@ fn a_platform_is_refused_only_if_no_node_has_it() {
     let refusal = placement::check_platform(&nodes, &contents).unwrap_err().message;
     assert!(refusal.contains("linux/arm64") && refusal.contains("--platform linux/amd64"), "{refusal}");
     nodes.get_mut("b1").unwrap().platform = "linux/arm64".into();
-    assert_eq!(placement::check_platform(&nodes, &contents).unwrap().len(), 1);
+    assert!(placement::check_platform(&nodes, &contents).unwrap().is_some());
 }
 
 #[test]
