@@ -57,7 +57,7 @@ pub const PKILINT: Tool = Tool { name: "pkilint", file: "pkilint/bin/python" };
 pub const PROMETHEUS: Tool = Tool { name: "prometheus", file: "prometheus/usr/bin/prometheus" };
 /// Prometheus' checker of rules.
 pub const PROMTOOL: Tool = Tool { name: "promtool", file: "promtool/usr/bin/promtool" };
-/// A `PYTHONPATH` with gRPC, for the system's Python.
+/// A `PYTHONPATH` with gRPC and YAML, for the system's Python.
 pub const PYTHON: Tool = Tool { name: "python", file: "python" };
 /// A Python that verifies certificates strictly, with Kubernetes' client and Kopf.
 pub const PYTHON_CURRENT: Tool = Tool { name: "python-current", file: "python-current/bin/python" };
