@@ -172,7 +172,7 @@ fn diagnose(
     config: &PodNetworksConfig,
     encrypts: bool,
 ) -> (NetworkStatus, Vec<Fault>) {
-    let is_ignored = ignores_network_policies(nodes.iter().map(|node| node.object()));
+    let is_ignored = ignores_network_policies(nodes.iter().map(|node| &**node.object()));
     let nodes: BTreeMap<&str, Node> = nodes.iter().map(|node| (&*node.key().object.name, Node::read(node))).collect();
     let mut holders: BTreeMap<IpAddr, Vec<&Record>> = BTreeMap::new();
     let mut unmigrated_pods = BTreeMap::new();
