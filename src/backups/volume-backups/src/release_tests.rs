@@ -3,14 +3,17 @@
 use std::fs;
 
 use barque_api::Object;
+use barque_api::volume_copies::{CURRENT, Current};
+use barque_api::volume_import::{IMPORT, Import};
 use barque_api::volume_restore::{Phase, RESTORE, Restore};
 use barque_backup::RecoveryKey;
 use barque_config::VolumeBackupsConfig;
 use barque_store::{Draft, Op, Snapshot};
 use serde_json::{Value, json};
 
+use crate::inventory::{INVENTORIES, Inventory};
 use crate::record::{RECORDS, Record};
-use crate::released::includes;
+use crate::released::{includes, read_json};
 use crate::state::{STATES, State};
 use crate::{claims, view};
 
@@ -72,5 +75,29 @@ fn the_records_and_restores_of_releases_decode_whole() {
             let state: State = serde_json::from_value(stored["value"].clone()).unwrap();
             assert!(includes(&json!(state), &stored["value"]), "{state:?}, was {stored}");
         }
+    }
+}
+
+#[test]
+fn the_copies_and_imports_of_releases_decode_whole() {
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/data/releases")).unwrap();
+    let dirs: Vec<_> =
+        releases.map(|release| release.unwrap().path().join("copies")).filter(|dir| dir.exists()).collect();
+    assert!(!dirs.is_empty(), "no release has copies");
+    for dir in dirs {
+        let tables = read_json(&dir.join("records.json"));
+        let stored = &tables[INVENTORIES.resource()][0]["value"];
+        let inventory: Inventory = serde_json::from_value(stored.clone()).unwrap();
+        assert!(includes(&json!(inventory), stored), "{inventory:?}, was {stored}");
+
+        let [volume, claim] =
+            ["volume.json", "claim.json"].map(|name| Object::from_value(read_json(&dir.join(name))).unwrap());
+        let (current, import) = (Current::of(&volume).unwrap(), Import::of(&claim).unwrap());
+        for (now, then) in [(json!(current), volume.annotation(CURRENT)), (json!(import), claim.annotation(IMPORT))] {
+            let then: Value = serde_json::from_str(then.unwrap()).unwrap();
+            assert!(includes(&now, &then), "{now}, was {then}");
+        }
+        let in_place = inventory.copies.iter().find(|copy| copy.is_in_place()).unwrap();
+        assert_eq!(in_place.stored_identity(), Some(&current.identity));
     }
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::engine::{labels, namespaces};
 use crate::pods::model::spec_hash;
 use crate::state::StateFile;
+use crate::volumes::node_volumes::copies::Label;
 
 /// Files of an agent that encrypts its state.
 pub const ENCRYPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/data/releases/f42f5ec/agent");
@@ -104,6 +105,27 @@ fn the_journal_of_a_running_agent_loads() {
     assert!(!fixtures.is_empty(), "no release has a journal");
     for fixture in fixtures {
         assert!(load(&fixture).pods().next().is_some(), "{}", fixture.display());
+    }
+}
+
+#[test]
+fn the_labels_of_a_released_agents_copies_decode_whole() {
+    let releases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/data/releases")).unwrap();
+    let all = releases.map(|release| release.unwrap().path().join("copies/labels.json"));
+    let files: Vec<_> = all.filter(|file| file.exists()).collect();
+    assert!(!files.is_empty(), "no release has copies");
+    for file in files {
+        let text = fs::read(file).unwrap();
+        let labels: Vec<Label> = serde_json::from_slice(&text).unwrap();
+        let stored: Vec<Value> = serde_json::from_slice(&text).unwrap();
+        assert!(!labels.is_empty());
+        // Every field has a default, so only encoding it again shows that all were read.
+        for (label, then) in labels.iter().zip(&stored) {
+            let again = json!(label);
+            for (field, value) in then.as_object().unwrap() {
+                assert_eq!(&again[field], value, "{field}");
+            }
+        }
     }
 }
 
