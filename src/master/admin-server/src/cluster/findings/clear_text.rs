@@ -56,7 +56,7 @@ mod tests {
         assert!(check(&["203.0.113.1", "10.0.0.2"]).is_some());
         let mut health = Health::default();
         health.findings.extend(check(&["203.0.113.1", "10.0.0.2", "2001:db8::3"]));
-        health.mark_advisory(u8::MAX);
+        health.mark_advisory();
         assert!(health.findings[0].advisory);
         assert_eq!(health.findings[0].objects, ["n1", "n3"]);
     }

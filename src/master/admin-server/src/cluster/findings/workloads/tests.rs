@@ -311,7 +311,7 @@ fn a_shared_machine_is_advisory_until_an_ingress_needs_its_port() {
     cluster.put("services", "kube-system/traefik", service.clone());
     let advisory = |cluster: &Cluster, codes: &str| {
         let mut health = cluster.check(30, codes);
-        health.mark_advisory(6);
+        health.mark_advisory();
         assert!(health.findings[0].advisory);
         health.findings.remove(0).problem
     };
@@ -406,7 +406,7 @@ fn ignored_flags_and_fields_are_advisory_findings() {
     cluster.check(0, "AddonMisconfigured FieldIgnored|");
     cluster.put("namespaces", "shop", json!({"metadata": {"labels": {"barque.dev/team": "true"}}}));
     let mut health = cluster.check(0, "AddonMisconfigured|FieldIgnored");
-    health.mark_advisory(7);
+    health.mark_advisory();
     assert!(health.findings[0].advisory && health.applications[0].advisory);
     cluster.1.load_balancers = false;
     cluster.check(0, "AddonMisconfigured|");
