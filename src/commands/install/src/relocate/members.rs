@@ -135,17 +135,14 @@ mod tests {
             ..MemberView::default()
         };
         ClusterStatus {
-            cluster_id: String::new(),
             answered_by: "m1".to_owned(),
             term: 1,
-            leader: None,
             feature_level: 3,
             voters: 3,
             needed: 2,
             reachable: 1,
-            tolerates: 0,
             members: (1..).zip(reachable).map(member).collect(),
-            problems: Vec::new(),
+            ..ClusterStatus::default()
         }
     }
 
