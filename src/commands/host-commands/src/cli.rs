@@ -81,7 +81,7 @@ impl Commands for Command {
                 }
                 inherited::reset_umask();
                 inherited::unblock_signals()?;
-                barque_upgrade::launch(&config.options.data_dir);
+                barque_upgrade::launch(&config.data_dir);
                 logging::install(&config.log)?;
                 barque_support::enable_doctor(&args.config, !args.set.is_empty() || args.runtime.is_some());
                 Ok(agent::run(
