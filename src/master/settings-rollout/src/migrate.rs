@@ -14,7 +14,6 @@ use serde_json::Value;
 
 use super::active::Active;
 use super::reports::Report;
-use super::versions::Version;
 
 /// The note of the version that writes the options down.
 pub const NOTE: &str = "record what `defaults` in the masters' files implied";
@@ -57,19 +56,6 @@ pub fn written_down(
     (new != *settings).then_some(new)
 }
 
-/// The latest settings with the options that are on in a master's `local` copy and that no version has. Those were
-/// written down after the backup that has been restored, and this master's file may no longer imply them.
-pub fn kept_over_restore(local: &ClusterSettings, history: &[Version]) -> Option<ClusterSettings> {
-    let latest = history.last().filter(|latest| !latest.unconfirmed)?;
-    let mut new = latest.settings.clone();
-    for option in IMPLIED.into_iter().filter(|option| local.get(option) == Some(&Value::Bool(true))) {
-        if history.iter().all(|version| version.settings.get(option).is_none()) {
-            new.set(option, Value::Bool(true));
-        }
-    }
-    (new != latest.settings).then_some(new)
-}
-
 /// What to publish as [`Report::digests`]. Masters of 0.6.0 would take any other digests than their own for a
 /// difference, so they are shown those of the first of them.
 pub fn digests_for_old_masters(mut others: impl Iterator<Item = Report>) -> BTreeMap<String, String> {
@@ -102,17 +88,6 @@ mod tests {
             Ok(Loaded { config: ServerConfig::parse(document).unwrap(), overridden: Vec::new() })
         };
         Active::open(config, Box::new(reload))
-    }
-
-    #[test]
-    fn a_restore_keeps_what_was_written_down_after_the_backup() {
-        let version = |settings| Version { settings: serde_json::from_value(settings).unwrap(), ..Version::default() };
-        let local = ClusterSettings::for_new_cluster();
-        let history = [version(json!({"ingress": {"enabled": true}})), version(json!({"vip": "192.0.2.9"}))];
-        let kept = kept_over_restore(&local, &history);
-        assert_eq!(json!(kept), json!({"loadBalancers": {"enabled": true}, "vip": "192.0.2.9"}));
-        assert!(kept_over_restore(&ClusterSettings::default(), &history).is_none());
-        assert!(kept_over_restore(&local, &[version(json!(local))]).is_none());
     }
 
     #[test]

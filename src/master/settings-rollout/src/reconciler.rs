@@ -6,7 +6,6 @@ use std::time::Duration;
 use barque_admin::settings::{Failure, Progress};
 use barque_api::world::World;
 use barque_apiserver::HealthCheck;
-use barque_config::cluster_settings::ClusterSettings;
 use barque_master_core::error::ServerError;
 use barque_master_core::records;
 use barque_master_core::restart_lock::{self, Blocked};
@@ -155,10 +154,7 @@ impl Reconciler {
         let snapshot = self.store.view().snapshot();
         let (Some(settings), proposal) = self.active.local() else { return Ok(true) };
         if proposal.is_none() && snapshot.count(VERSIONS) > 0 {
-            // The status reports a version that cannot be decoded.
-            let history = if self.evaluated == 0 { versions::all(&snapshot).unwrap_or_default() } else { Vec::new() };
-            let Some(kept) = migrate::kept_over_restore(&settings, &history) else { return Ok(true) };
-            return self.commit_implied(&snapshot, kept).await.map(|()| false);
+            return Ok(true);
         }
         let is_current = versions::latest(&snapshot)?.is_some_and(|it| it.settings == settings && !it.unconfirmed);
         if !is_current {
@@ -225,10 +221,6 @@ impl Reconciler {
         let Some(settings) = migrate::written_down(&latest.settings, latest.version, implied, &masters) else {
             return Ok(());
         };
-        self.commit_implied(snapshot, settings).await
-    }
-
-    async fn commit_implied(&self, snapshot: &Snapshot, settings: ClusterSettings) -> Result<(), StoreError> {
         let version = versions::next(snapshot, &self.world, AUTHOR, migrate::NOTE, settings)?;
         let (preconditions, ops) = versions::append(snapshot, &version);
         if records::commit(&self.store, &self.world, preconditions, ops).await? {
