@@ -28,11 +28,6 @@ pub const PINNED: &str = "barque.dev/pinned-images";
 /// The `reason` of a refusal's cause while the leader does not watch releases.
 pub const CAUSE_UNWATCHED: &str = "ReleasesUnwatched";
 
-/// Whether the `Status` of a refused apply has [`CAUSE_UNWATCHED`].
-pub fn is_unwatched(status: &Value) -> bool {
-    crate::status::has_cause(status, CAUSE_UNWATCHED)
-}
-
 /// What the message of a release's revision says, for programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
