@@ -120,7 +120,7 @@ impl Router {
                 let text = format!("user {:?} cannot {action}: that requires cluster-admin", user.name);
                 (is_cluster_admin(&self.pipeline, user).await, Reason::Forbidden, text)
             }
-            other => return Err(StatusError::internal(format!("the router cannot check the right {other:?}"))),
+            Right::PerObject => return Err(StatusError::internal("the router cannot check the right PerObject")),
         };
         if is_allowed { Ok(()) } else { Err(StatusError::new(reason, text)) }
     }
