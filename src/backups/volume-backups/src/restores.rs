@@ -251,7 +251,7 @@ pub fn after(restore: &Restore, report: Result<&BackupTaskState, &str>, failure:
         Failure::Unspecified => None,
         Failure::NoRoom => Some(Cause::NoRoom),
         Failure::NoBackup => Some(Cause::NoBackup),
-        _ => Some(Cause::Other),
+        Failure::Other => Some(Cause::Other),
     };
     Some(restore.at(phase).with_error(cause, message(error)))
 }

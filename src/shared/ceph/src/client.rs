@@ -201,7 +201,7 @@ impl Client {
                     Error::Failed { command, status, message }
                 }
             }
-            error => Error::Spawn(program, error.into()),
+            error @ RunError::Io(_) => Error::Spawn(program, error.into()),
         }
     }
 

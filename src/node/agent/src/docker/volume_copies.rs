@@ -122,7 +122,7 @@ impl Node {
                 }
                 copies.delete(&id)?;
             }
-            _ => return Err(CommandError::Unknown),
+            Action::Unspecified => return Err(CommandError::Unknown),
         }
         tracing::info!(volume, copy = id, action = command.action().as_str_name(), "changed a copy of a volume");
         Ok(())

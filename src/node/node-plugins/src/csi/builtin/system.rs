@@ -43,7 +43,7 @@ pub async fn run(runner: &dyn Runner, program: &str, arguments: &[&str], timeout
             let message = words.join(" ").chars().take(MAX_MESSAGE).collect();
             Failure::Program { program, status: status.code().unwrap_or(-1), message }
         }
-        error => Failure::Spawn(program, error.into()),
+        error @ RunError::Io(_) => Failure::Spawn(program, error.into()),
     })
 }
 
