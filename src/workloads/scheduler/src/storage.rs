@@ -557,7 +557,7 @@ impl Storage {
                 Access::OnePod => needs.exclusive.push(key),
                 Access::OneNode if self.demand(claim) == Some(Demand::Client(Client::Rbd)) => needs.of_rbd.push(key),
                 Access::OneNode => needs.of_one_node.push(key),
-                _ => {}
+                Access::Shared => {}
             }
             if claim.bound {
                 match self.volume_of(claim) {

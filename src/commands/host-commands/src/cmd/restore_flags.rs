@@ -20,9 +20,7 @@ pub fn credentials(args: &CredentialArgs) -> Credentials {
 }
 
 pub fn plan_options(args: &PlanArgs) -> PlanOptions {
-    let mut options = PlanOptions::default();
-    (options.nodes, options.is_copy) = (args.expect_nodes.map(NonZeroUsize::get), args.copy);
-    options
+    PlanOptions { nodes: args.expect_nodes.map(NonZeroUsize::get), is_copy: args.copy, can_delete_nodes: false }
 }
 
 /// A restore in place of a new cluster. The command must have the flags of [`NetworkArgs`].

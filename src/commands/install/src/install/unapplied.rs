@@ -37,10 +37,9 @@ pub fn check(request: &Request, installed: &Installed) -> Result<Vec<String>, Er
         if has_cluster_flags {
             lines.extend(of_cluster(&request.networks, &networks_of(config)));
         }
-    } else if installed.node.is_some() && has_cluster_flags {
-        if !of_cluster(&request.networks, &new_cluster()).is_empty() {
-            lines.push(ignored("the options for a new cluster", "repeat this command on a master, which says how"));
-        }
+    } else if installed.node.is_some() && has_cluster_flags && !of_cluster(&request.networks, &new_cluster()).is_empty()
+    {
+        lines.push(ignored("the options for a new cluster", "repeat this command on a master, which says how"));
     }
     if let Some(options) = &installed.node {
         let edit = format!("set logsListen in {NODE_DIR}/{NODE_CONFIG}, and run `sudo systemctl restart barque-agent`");

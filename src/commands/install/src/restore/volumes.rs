@@ -68,12 +68,17 @@ pub(super) async fn plan(
     let own = master_files::write_trial(backup, &scratch.path().join("own"))?.backups();
     backup.overrides = bucket::settings(backup, flags, &own, options.is_copy).await?;
 
-    let mut request = PlanRequest::default();
-    request.config = master_files::write_trial(backup, &scratch.path().join("new"))?.backups();
-    request.keys = backup.objects.recovery_keys().map_err(refused)?;
-    (request.cluster_id, request.survivors) = (backup.objects.header().cluster_id.clone(), survivors.clone());
-    (request.nodes, request.is_copy, request.reads_data) = (options.nodes, options.is_copy, reads_data);
-    (request.scratch, request.now) = (scratch.path().join("restic"), now.as_second());
+    let request = PlanRequest {
+        config: master_files::write_trial(backup, &scratch.path().join("new"))?.backups(),
+        keys: backup.objects.recovery_keys().map_err(refused)?,
+        cluster_id: backup.objects.header().cluster_id.clone(),
+        survivors: survivors.clone(),
+        nodes: options.nodes,
+        is_copy: options.is_copy,
+        reads_data,
+        scratch: scratch.path().join("restic"),
+        now: now.as_second(),
+    };
     let plan =
         RestorePlan::make(&backup.objects.with_restored_volumes(survivors, now)?, &request).await.map_err(refused)?;
     backup.objects.amend(plan.changes());

@@ -236,7 +236,7 @@ impl Balancer {
     }
 
     pub fn cluster(&self, picture: &Picture, services: &[Arc<Record>], requests: &[Request]) -> Cluster {
-        let configured = configured(&*self.options.config, &(self.options.masters)());
+        let configured = configured(&self.options.config, &(self.options.masters)());
         let mut cluster = Cluster { revision: picture.revision().0, ..configured };
         for record in services {
             let Ok(service) = record.typed::<Service>() else { continue };
