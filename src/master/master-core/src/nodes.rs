@@ -174,11 +174,8 @@ impl NodeStreams {
         });
         let messages = futures::stream::once(std::future::ready(first)).chain(rest);
         let answer = if let Some(mut user) = user {
-            let messages = messages.map(move |input: ExecInput| {
-                let mut message = UserExecInput::default();
-                (message.user, message.input) = (std::mem::take(&mut user), Some(input));
-                message
-            });
+            let messages = messages
+                .map(move |input: ExecInput| UserExecInput { user: std::mem::take(&mut user), input: Some(input) });
             AgentUserExecClient::new(channel).exec(messages).await
         } else {
             AgentStreamsClient::new(channel).exec(messages).await

@@ -19,11 +19,12 @@ use crate::tracker::SEND_AFTER;
 pub const MIN_GAP: Duration = Duration::from_secs(5);
 
 fn overlap(a: &Gap, b: &Gap) -> Option<Gap> {
-    let mut both = Gap::default();
-    both.began_ago_ms = a.began_ago_ms.into_iter().chain(b.began_ago_ms).min();
-    both.ended_ago_ms = a.ended_ago_ms.max(b.ended_ago_ms);
-    both.revision = a.revision.into_iter().chain(b.revision).min();
-    both.notified = &a.notified | &b.notified;
+    let both = Gap {
+        began_ago_ms: a.began_ago_ms.into_iter().chain(b.began_ago_ms).min(),
+        ended_ago_ms: a.ended_ago_ms.max(b.ended_ago_ms),
+        revision: a.revision.into_iter().chain(b.revision).min(),
+        notified: &a.notified | &b.notified,
+    };
     length(&both).is_none_or(|length| length >= MIN_GAP).then_some(both)
 }
 
@@ -74,9 +75,7 @@ mod tests {
     use super::*;
 
     fn gap(began: Option<u64>, ended: u64) -> Gap {
-        let mut gap = Gap::default();
-        (gap.began_ago_ms, gap.ended_ago_ms) = (began.map(|it| it * 1_000), ended * 1_000);
-        gap
+        Gap { began_ago_ms: began.map(|it| it * 1_000), ended_ago_ms: ended * 1_000, ..Gap::default() }
     }
 
     fn lengths(own: Gap, others: &[Vec<Gap>]) -> Vec<u64> {

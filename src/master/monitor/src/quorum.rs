@@ -84,12 +84,12 @@ impl Loss {
     }
 
     fn gap(&self, end: Option<(Instant, u64)>) -> Gap {
-        let mut gap = Gap::default();
-        gap.began_ago_ms = self.age().map(|age| age.as_millis() as u64);
-        gap.ended_ago_ms = end.map_or(0, |(at, _)| at.elapsed().as_millis() as u64);
-        gap.revision = end.map(|(_, revision)| revision);
-        gap.notified.clone_from(&self.notified);
-        gap
+        Gap {
+            began_ago_ms: self.age().map(|age| age.as_millis() as u64),
+            ended_ago_ms: end.map_or(0, |(at, _)| at.elapsed().as_millis() as u64),
+            revision: end.map(|(_, revision)| revision),
+            notified: self.notified.clone(),
+        }
     }
 }
 

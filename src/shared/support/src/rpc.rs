@@ -36,16 +36,13 @@ impl Support for Service {
     async fn collect(&self, request: Request<SupportRequest>) -> Result<Response<SupportResponse>, Status> {
         let since = Duration::from_secs(request.get_ref().since_seconds);
         (self.admit)(&request.map(drop))?;
-        let mut response = SupportResponse::default();
-        response.report = self.collector.collect(since).await?;
-        Ok(Response::new(response))
+        Ok(Response::new(SupportResponse { report: self.collector.collect(since).await? }))
     }
 }
 
 /// [`Collector::collect`] on another machine.
 pub async fn call(channel: Channel, since: Duration) -> Result<String, Status> {
-    let mut request = SupportRequest::default();
-    request.since_seconds = since.as_secs();
+    let request = SupportRequest { since_seconds: since.as_secs() };
     let mut client = SupportClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
     Ok(client.collect(request).await?.into_inner().report)
 }

@@ -46,11 +46,11 @@ impl Report {
         let age = Some(now.saturating_duration_since(self.at)).filter(|age| *age < MAX_AGE)?;
         let mut reply = self.description.reply("", Vec::new());
         (reply.unreachable_nodes, reply.relayed_nodes) = (Vec::new(), Vec::new());
-        let mut relayed = RelayedDescription::default();
-        relayed.description = Some(reply);
-        relayed.verdict = serde_json::json!(self.unfit).to_string();
-        relayed.age_ms = u64::try_from(age.as_millis()).ok()?;
-        Some(relayed)
+        Some(RelayedDescription {
+            description: Some(reply),
+            verdict: serde_json::json!(self.unfit).to_string(),
+            age_ms: u64::try_from(age.as_millis()).ok()?,
+        })
     }
 
     fn decode(relayed: RelayedDescription, now: Instant) -> Option<Self> {
@@ -128,9 +128,8 @@ impl Core {
 
     fn send_relayed(&self, wanted: Vec<u64>, members: impl Iterator<Item = MasterId>, headers: &mut MetadataMap) {
         let now = Instant::now();
-        let mut gossip = MemberGossip::default();
-        gossip.wanted = wanted;
-        gossip.descriptions.extend(members.filter_map(|id| self.report_on(id)?.encode(now)).take(MAX_DESCRIPTIONS));
+        let descriptions = members.filter_map(|id| self.report_on(id)?.encode(now)).take(MAX_DESCRIPTIONS).collect();
+        let gossip = MemberGossip { wanted, descriptions };
         if gossip != MemberGossip::default() {
             headers.insert_bin(HEADER, MetadataValue::from_bytes(&gossip.encode_to_vec()));
         }

@@ -69,8 +69,7 @@ impl NotificationPaths {
         for master in members.iter().filter(|it| it.role != MemberRole::Witness) {
             tests.push(self.test_from(master));
         }
-        let mut result = Deliveries::default();
-        result.deliveries = join_all(tests).await.concat();
+        let mut result = Deliveries { deliveries: join_all(tests).await.concat() };
         for ending in self.cluster.watch.sender().end_test(start, self.cluster.world.now()).await {
             let succeeded = Delivery::new(&ending.master, &ending.receiver, None);
             if let Some(delivery) = result.deliveries.iter_mut().find(|it| **it == succeeded) {

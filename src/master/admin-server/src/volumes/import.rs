@@ -82,8 +82,7 @@ fn check_node(node: &Object, plan: &ImportPlan) -> Result<(), StatusError> {
 
 /// The free bytes of a node that has room for `bytes`, and its name.
 async fn room(nodes: &NodeStreams, node: String, bytes: u64) -> Result<(u64, String), StatusError> {
-    let mut need = ImportNeed::default();
-    need.bytes = bytes;
+    let need = ImportNeed { bytes };
     let ask = async {
         let response = AgentImportsClient::new(nodes.channel(&node).await?).check(need).await;
         response.map_err(|status| refused(&node, &status))
@@ -197,9 +196,8 @@ fn chunk_for(snapshot: &Snapshot, request: WriteVolumeImport) -> Result<(String,
     let no_node = || StatusError::bad_request(format!("there is no node {:?} that offers volumes", import.node));
     let path = format!("{}/{name}", directory.ok_or_else(no_node)?.trim_end_matches('/'));
     let volume = LocalVolume { name, path, limit_bytes: is_enforced.then_some(size), unused: false };
-    let mut chunk = ImportChunk::default();
-    chunk.target = Some(MoveTarget { volume: Some(volume), move_id: request.uid, attempt: import.attempt });
-    (chunk.max_bytes, chunk.offset, chunk.data) = (size, request.offset, request.body.0);
+    let target = Some(MoveTarget { volume: Some(volume), move_id: request.uid, attempt: import.attempt });
+    let chunk = ImportChunk { target, max_bytes: size, offset: request.offset, data: request.body.0 };
     Ok((import.node, chunk))
 }
 

@@ -55,8 +55,7 @@ impl Tracker {
     }
 
     fn request(&mut self, receiver: &str, step: Step, now: Timestamp) -> Option<(Message, Step)> {
-        let mut message = Message::default();
-        message.escalation = step.alert.escalation;
+        let mut message = Message { escalation: step.alert.escalation, ..Message::default() };
         if step.alert.escalation.is_none() {
             let others = self.open.iter().filter(|(key, _)| **key != step.key).map(|(_, it)| &it.incident);
             let in_group = others.filter(|it| it.firing(receiver).iter().any(|alert| alert.escalation.is_none()));

@@ -111,11 +111,8 @@ impl UsageRecorder {
             sample.time = unix_now.saturating_sub_unsigned(now.saturating_sub(time));
             sample
         };
-        let mut history = UsageHistory::default();
-        history.now = unix_now;
-        history.samples = rings.samples(key, now).into_iter().map(dated).collect();
-        history.is_truncated = rings.is_truncated(key, now);
-        history
+        let samples = rings.samples(key, now).into_iter().map(dated).collect();
+        UsageHistory { now: unix_now, samples, is_truncated: rings.is_truncated(key, now) }
     }
 }
 
