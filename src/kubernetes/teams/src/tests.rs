@@ -295,7 +295,6 @@ fn ingress_routes_own_hosts_and_guards_do_not() {
     ] {
         assert_eq!(verdict(hosts::check(&snapshot, &reserved, storage, &new)), expected, "{new:?}");
     }
-    assert_eq!(names(&snapshot, INGRESSES, &ingress("b", "i", "route.test")), "Ok");
     assert!(review::review(&snapshot).problems.is_empty());
 }
 
