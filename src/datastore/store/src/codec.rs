@@ -17,8 +17,6 @@ pub const COMPRESSED_VERSION: u8 = 2;
 
 /// Below this, compression is not tried, in bytes.
 const WORTH_COMPRESSING: usize = 4 << 10;
-/// An LZ4 block is never more than this many times smaller than its content.
-const MAX_RATIO: usize = 255;
 
 /// Largest envelope that is read, in bytes.
 pub const MAX_ENVELOPE_BYTES: usize = 256 << 20;
@@ -105,10 +103,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// Never allocates more than the bytes can really hold.
+/// Never allocates more than the bytes can really hold: `uncompressed_size` refuses such a length.
 fn decompress(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     let (length, block) = lz4_flex::block::uncompressed_size(bytes).map_err(CodecError::Compressed)?;
-    if length > MAX_ENVELOPE_BYTES.min(block.len().saturating_mul(MAX_RATIO)) {
+    if length > MAX_ENVELOPE_BYTES {
         return Err(CodecError::TooLarge(length));
     }
     lz4_flex::block::decompress(block, length).map_err(CodecError::Compressed)
@@ -127,6 +125,8 @@ fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 #[cfg(test)]
 mod tests {
+    use lz4_flex::block::DecompressError;
+
     use super::*;
 
     #[test]
@@ -151,7 +151,13 @@ mod tests {
         assert!(decode::<Vec<String>>(&packed[..packed.len() / 2]).is_err());
         // It claims to hold four GiB.
         let bomb = [&[COMPRESSED_VERSION, 255, 255, 255, 255], &packed[5..]].concat();
-        assert!(matches!(decode::<Vec<String>>(&bomb), Err(CodecError::TooLarge(_))));
+        let refused = decode::<Vec<String>>(&bomb);
+        assert!(matches!(refused, Err(CodecError::Compressed(DecompressError::UncompressedSizeTooLarge { .. }))));
+        // So many bytes could hold what it claims, which is above the limit.
+        let length = u32::try_from(MAX_ENVELOPE_BYTES + 1).expect("the limit is below four GiB");
+        let mut oversized = [&[COMPRESSED_VERSION][..], &length.to_le_bytes()].concat();
+        oversized.resize(MAX_ENVELOPE_BYTES / 200, 0);
+        assert!(matches!(decode::<Vec<String>>(&oversized), Err(CodecError::TooLarge(_))));
         assert!(matches!(decode::<u8>(&[9, 1]), Err(CodecError::UnknownVersion(9))));
         assert!(matches!(decode::<u8>(&[]), Err(CodecError::Empty)));
         assert!(matches!(decode::<u8>(&[FORMAT_VERSION, 1, 1]), Err(CodecError::TrailingBytes(1))));
