@@ -69,7 +69,7 @@ pub enum Error {
         "this master has no CA key: put a certificate for {0} in place (see docs/operate/certificates.md), and repeat this command"
     )]
     NeedsCertificate(String),
-    #[error("{} cannot be edited safely; nothing was changed. Make it plain YAML", .0.display())]
+    #[error("{} cannot be edited safely; nothing was changed. Make it plain YAML in which no key is repeated", .0.display())]
     Uneditable(PathBuf),
     #[error("this command needs root: run it with sudo")]
     NotRoot,

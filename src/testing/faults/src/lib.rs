@@ -138,7 +138,7 @@ mod tests {
     /// Keeps out switches that switch nothing.
     #[test]
     fn every_place_and_every_bug_is_in_the_product() {
-        let code = code(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap());
+        let code = code(Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap());
         let places = Place::ALL.iter().map(|place| format!("Place::{place:?}"));
         let names = places.chain(Bug::ALL.iter().map(|bug| format!("Bug::{bug:?}")));
         let is_missing = |name: &String| {

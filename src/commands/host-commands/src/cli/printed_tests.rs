@@ -108,10 +108,11 @@ fn parse(command: &str) -> Result<(), ErrorKind> {
 #[test]
 fn every_printed_command_parses() {
     let (definition, mut count, mut rejected) = (Cli::definition(), 0, Vec::new());
-    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
+    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
         let code = code(&path);
         for found in commands(&definition, &code) {
-            if NAMES.contains(&found) {
+            // There it says what an option allows.
+            if NAMES.contains(&found) || (found == "cluster upgrade" && path.ends_with("config/defaults.rs")) {
                 continue;
             }
             let template = TEMPLATES.iter().find(|(start, _)| found.starts_with(start));
@@ -148,7 +149,7 @@ fn array_length(text: &str) -> usize {
 #[test]
 fn every_remedy_has_a_value_for_each_placeholder() {
     let mut count = 0;
-    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
+    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
         let code = code(&path);
         for call in REMEDIES.iter().flat_map(|name| code.split(*name).skip(1)) {
             let (template, values) = call.split_once("&[").unwrap();

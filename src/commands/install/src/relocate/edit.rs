@@ -3,15 +3,16 @@
 use std::path::Path;
 
 use barque_admin::document::Document;
-use barque_config::Source;
 use barque_process::files;
 
 use crate::error::Error;
 
 /// Reads a file. One with repeated keys is refused, because an edit could drop one of their blocks.
 pub fn open(path: &Path) -> Result<Document, Error> {
-    Source::read(path, &[])?;
-    Document::parse(&files::read_text(path)?).ok_or_else(|| Error::Uneditable(path.to_owned()))
+    let text = files::read_text(path)?;
+    // Unlike a JSON value, a YAML one refuses repeated keys.
+    let is_plain = serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok();
+    Document::parse(&text).filter(|_| is_plain).ok_or_else(|| Error::Uneditable(path.to_owned()))
 }
 
 /// Replaces a file atomically, or the target of a link.
@@ -35,6 +36,6 @@ mod tests {
         save(&link, "a: {b: 1}\na: {c: 1}\n").unwrap();
         assert!(link.is_symlink());
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
-        assert!(matches!(open(&file), Err(Error::Config(_))));
+        assert!(matches!(open(&file), Err(Error::Uneditable(_))));
     }
 }
