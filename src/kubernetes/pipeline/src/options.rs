@@ -3,10 +3,12 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use barque_api::k8s_openapi::jiff::Timestamp;
 use barque_api::service_addresses::Block;
+use barque_api::{Object, StatusError};
+use barque_store::Snapshot;
 
 use crate::admission::{AdmissionOptions, Reservations};
-use crate::pipeline::WriteChecks;
 
 /// Options of the write pipeline.
 #[derive(Debug, Clone)]
@@ -31,7 +33,7 @@ pub struct PipelineOptions {
     pub reserved: Reservations,
     /// What the controllers that run in this cluster know of a write.
     pub checks: WriteChecks,
-    /// Whether the load balancer controller runs. Until [`Pipeline::forecast_with`](crate::Pipeline::forecast_with)
+    /// Whether the load balancer controller runs. Until `Pipeline::forecast_with`
     /// is called, no load balancer then counts as served.
     pub has_balancer: bool,
 }
@@ -58,4 +60,26 @@ impl PipelineOptions {
     pub fn service_blocks(&self) -> impl Iterator<Item = Block> {
         [Some(self.service_cidr), self.second_service_cidr].into_iter().flatten()
     }
+}
+
+/// What the controllers that run in this cluster know of a write.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct WriteChecks {
+    /// The ignored parts of a Service.
+    pub service: Option<fn(&Object) -> Vec<String>>,
+    /// Whether an edit will be undone. It takes the storage name, the old object, and the new one unless it is deleted.
+    pub edit: Option<fn(&str, &Object, Option<&Object>) -> Option<String>>,
+    /// May refuse a release's rollback. It takes each restored object, and the live one.
+    pub rollback: Option<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
+    /// What would be lost with the node of a name when it is cordoned, drained or deleted.
+    pub departure: Option<fn(&Snapshot, &str, Timestamp) -> Departure>,
+}
+
+/// What would be lost with a node.
+#[derive(Debug, Default)]
+pub struct Departure {
+    /// For whoever cordons or deletes it.
+    pub warning: Option<String>,
+    /// It is being copied to another node, so evictions should wait. This must end by itself.
+    pub is_handing_over: bool,
 }

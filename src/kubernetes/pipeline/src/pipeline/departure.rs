@@ -5,18 +5,10 @@ use barque_store::{Record, Snapshot};
 use serde_json::Value;
 
 use super::{AdmissionRequest, Operation, Pipeline, RequestContext};
+use crate::options::Departure;
 
 const UNSCHEDULABLE: &[&str] = &["spec", "unschedulable"];
 const RETRY_AFTER_SECONDS: u32 = 5;
-
-/// What would be lost with a node.
-#[derive(Debug, Default)]
-pub struct Departure {
-    /// For whoever cordons or deletes it.
-    pub warning: Option<String>,
-    /// It is being copied to another node, so evictions should wait. This must end by itself.
-    pub is_handing_over: bool,
-}
 
 impl Pipeline {
     fn departure(&self, snapshot: &Snapshot, node: &str) -> Departure {

@@ -1,27 +1,13 @@
 //! Warns a writer of what is stored, but will be ignored or undone. Never a refusal: Kubernetes takes it all.
 
-use barque_api::k8s_openapi::jiff::Timestamp;
+use barque_api::Object;
 use barque_api::validation::Fields as _;
-use barque_api::{Object, StatusError};
 use barque_runtime::ingress::Addon;
 use barque_store::Snapshot;
 
 use super::releases::needs::{TEMPLATED, pod_spec};
 use super::services::SERVICES;
-use super::{AdmissionRequest, Departure, Operation, Pipeline};
-
-/// What the controllers that run in this cluster know of a write.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct WriteChecks {
-    /// The ignored parts of a Service.
-    pub service: Option<fn(&Object) -> Vec<String>>,
-    /// Whether an edit will be undone. It takes the storage name, the old object, and the new one unless it is deleted.
-    pub edit: Option<fn(&str, &Object, Option<&Object>) -> Option<String>>,
-    /// May refuse a release's rollback. It takes each restored object, and the live one.
-    pub rollback: Option<fn(&Snapshot, &Object, Option<&Object>) -> Result<(), StatusError>>,
-    /// What would be lost with the node of a name when it is cordoned, drained or deleted.
-    pub departure: Option<fn(&Snapshot, &str, Timestamp) -> Departure>,
-}
+use super::{AdmissionRequest, Operation, Pipeline};
 
 impl Pipeline {
     pub(super) fn warn_of_ignored(&self, request: &AdmissionRequest<'_>, object: &Object) {
@@ -66,8 +52,7 @@ mod tests {
     use barque_store::Limits;
     use serde_json::json;
 
-    use super::*;
-    use crate::options::PipelineOptions;
+    use crate::options::{PipelineOptions, WriteChecks};
     use crate::pipeline::Door;
     use crate::testing::{Cluster, deployment};
 

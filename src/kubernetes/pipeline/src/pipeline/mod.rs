@@ -62,11 +62,9 @@ use barque_teams::rights::Right;
 pub use bootstrap::{ApiService, IDENTITY_LABEL, IDENTITY_NAMESPACE, MASTER_NAME, MasterIdentity, reconcile_rbac};
 pub use client::PipelineClient;
 pub use custom::{Converter, has_conversion_webhook, shown_locally};
-pub use departure::Departure;
 pub use escalation::check as check_escalation;
 pub use execute::{Written, is_stale_term, store_error};
 pub use failing_webhooks::FailingWebhook;
-pub use ignored::WriteChecks;
 pub use measured::Measurements;
 pub use model::{encode_yaml, too_large};
 pub use quorum::QuorumMonitor;
@@ -79,6 +77,7 @@ use crate::admission::{self as plugins, Parts};
 use crate::audit;
 use crate::auth::{Attributes, Authorizer, Authorizers, Decision, Identity, RbacAuthorizer, UserRules, authz};
 use crate::options::PipelineOptions;
+pub use crate::options::{Departure, WriteChecks};
 use crate::outbound::{JsonCaller, Outbound};
 pub use crate::request::{
     Admission, AdmissionRequest, Admitted, Answer, DeleteOptions, Door, FieldValidation, Fingerprint, Memo, NoAnswer,
