@@ -3,6 +3,5 @@
 
 pub mod acme;
 pub mod kubeconfigs;
-mod migrate;
 pub mod renewals;
 pub mod signers;

@@ -8,13 +8,14 @@
 mod account;
 pub mod challenges;
 mod controller;
-pub(crate) mod dns;
+mod dns;
 mod error;
 pub mod metrics;
+mod migrate;
 mod order;
 mod schedule;
 mod secrets;
-pub(crate) mod state;
+mod state;
 mod transport;
 mod wanted;
 

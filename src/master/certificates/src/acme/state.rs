@@ -12,11 +12,10 @@ use barque_store::{Record, Revision, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::dns;
 use super::error::Failure;
 use super::secrets::{self, SYSTEM};
 use super::wanted::{STATE_PREFIX, Wanted};
-use crate::migrate;
+use super::{dns, migrate};
 
 /// The label of a state Secret that names its certificate's namespace.
 const NAMESPACE: &str = "barque.dev/acme-namespace";
@@ -50,7 +49,7 @@ pub struct OpenOrder {
     pub key: String,
     /// The HTTP-01 challenges that may have a record.
     pub tokens: BTreeSet<String>,
-    /// Empty once the state is read; see [`migrate::acme_state`].
+    /// Empty once the state is read; see [`migrate::take_txt_records`].
     pub txt_records: BTreeSet<(String, String)>,
 }
 
@@ -109,7 +108,9 @@ impl State {
 
     fn read(record: &Record) -> Option<Self> {
         let mut state: Self = secrets::read(record)?;
-        migrate::acme_state(&mut state);
+        if let Some(order) = &mut state.order {
+            state.dns_records.extend(migrate::take_txt_records(&mut order.txt_records));
+        }
         state.hosts = record.text(&["metadata", "annotations", HOSTS]);
         let inspected = state.certificate.as_ref().and_then(|certificate| inspect::first(&certificate.chain));
         let namespace = record.text(&["metadata", "labels", NAMESPACE]);
