@@ -83,7 +83,7 @@ pub fn all(snapshot: &Snapshot, config: &VolumeBackupsConfig) -> Result<Vec<Clai
             is_leaving: false,
             revision: snapshot.revision().0,
         };
-        migrate::record(&mut claim);
+        migrate::record(&mut claim.state.lineage, &claim.record, claim.policy.min_percent);
         Ok(claim)
     };
     let mut found = BTreeMap::new();

@@ -3,24 +3,23 @@
 
 use barque_admin::volume_backups::VolumeBackup;
 
-use crate::claims::Claim;
 use crate::lineage::{Entry, Lineage, Location};
-use crate::record::MAX_BACKUPS;
+use crate::record::{MAX_BACKUPS, Record};
+use crate::state::State;
 
 /// Brings the lineage into line with the record's list.
-pub fn record(claim: &mut Claim) {
-    let (listed, lineage) = (&claim.record.backups, &mut claim.state.lineage);
+pub fn record(lineage: &mut Lineage, record: &Record, min_percent: u64) {
+    let listed = &record.backups;
     if lineage.own().take(MAX_BACKUPS).map(Entry::id).ne(listed.iter().map(|backup| backup.id.as_str())) {
-        append_newer(lineage, listed, claim.policy.min_percent);
+        append_newer(lineage, listed, min_percent);
         lineage.drop_missing(Location::FIRST, |id| listed.len() >= MAX_BACKUPS || listed.iter().any(|it| it.id == id));
         lineage.serial += 1;
     }
 }
 
 /// Takes in what a repository without a catalog lists, for the claim with this UID.
-pub fn repository(claim: &mut Claim, claim_uid: Option<&str>, listed: &[VolumeBackup]) {
-    let min_percent = claim.policy.min_percent;
-    claim.state.learn(claim_uid, |lineage| append_newer(lineage, listed, min_percent));
+pub fn repository(state: &mut State, claim_uid: Option<&str>, listed: &[VolumeBackup], min_percent: u64) {
+    state.learn(claim_uid, |lineage| append_newer(lineage, listed, min_percent));
 }
 
 /// `listed` has the newest first. Each backup that is newer than the known ones counts as the child of the one

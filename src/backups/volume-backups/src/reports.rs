@@ -87,7 +87,7 @@ fn taken(claim: &mut Claim, report: &BackupJobState, task: &BackupTaskState) {
     let (location, min_percent) = (claim.target(), claim.policy.min_percent);
     if std::mem::take(&mut claim.state.is_unlisted) {
         let earlier: Vec<VolumeBackup> = report.predecessor_backups.iter().take(MAX_BACKUPS).map(cleaned).collect();
-        migrate::repository(claim, Some(&new.claim_uid), &earlier);
+        migrate::repository(&mut claim.state, Some(&new.claim_uid), &earlier, min_percent);
     }
     note_unrestored(claim);
     let missing = drop_missing(claim, location, task);

@@ -42,8 +42,8 @@ use crate::session::Session;
 use crate::simulated::SimulatedRuntime;
 use crate::state::StateFile;
 use crate::tokens::FromMasters;
-use crate::volumes::node_volumes;
-use crate::{hugepages, logs, migrate, quantity};
+use crate::volumes::{node_local, node_volumes};
+use crate::{hugepages, logs, quantity};
 
 /// Sessions of simulated nodes opened in one burst at the start.
 const OPEN_BURST: usize = 100;
@@ -177,7 +177,7 @@ async fn run_docker(
         held.objects.clear();
     }
     let volumes = node_volumes::directory(&options.data_dir);
-    if let Err(error) = migrate::volume_records(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
+    if let Err(error) = node_local::start_records(&options.data_dir, &volumes, !held.cluster_id.is_empty()) {
         tracing::warn!(%error, "cannot record the existing node-local volumes");
     }
     let mut object =

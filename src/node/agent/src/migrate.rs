@@ -3,7 +3,7 @@
 //! Two such forms are read where today's code must handle them anyway: a state file with plain objects
 //! ([`crate::state`]), and a container without a record, which a crash can leave too.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use barque_api::k8s_openapi::api::core::v1::PersistentVolume;
@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use crate::pods::model::Desired;
 use crate::state_key::StateKey;
-use crate::volumes::node_local::{RECORDS, write_record};
 
 /// How far the clocks of two masters may differ.
 const SKEW_SECONDS: i64 = 1;
@@ -35,20 +34,13 @@ pub(crate) fn damaged_state(path: &Path, key: &StateKey) -> Result<(), AgentErro
     fs::write(path, key.encrypt(text)).map_err(AgentError::file("write", path))
 }
 
-/// Starts keeping records of node-local volumes. If an agent that kept none `ran_before` in this data directory,
+/// The node-local volumes of an agent that kept no records of them. If it `ran_before` in this data directory,
 /// the directories in `volumes` are its own, also the empty ones.
-pub(crate) fn volume_records(data_dir: &Path, volumes: &Path, ran_before: bool) -> io::Result<()> {
-    let records = data_dir.join(RECORDS);
-    if records.exists() {
-        return Ok(());
+pub(crate) fn unrecorded_volumes(volumes: &Path, ran_before: bool) -> io::Result<Vec<PathBuf>> {
+    if !ran_before || !volumes.exists() {
+        return Ok(Vec::new());
     }
-    fs::create_dir_all(records)?;
-    if ran_before && volumes.exists() {
-        for entry in fs::read_dir(volumes)? {
-            write_record(data_dir, &entry?.path())?;
-        }
-    }
-    Ok(())
+    fs::read_dir(volumes)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Whether a volume that is not marked as unused still waits for this Pod's first start. Releases without that

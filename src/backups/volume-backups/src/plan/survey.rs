@@ -104,7 +104,7 @@ async fn one(request: &PlanRequest, claims: &[Claim], found: &mut Surveyed) -> R
     };
     if claim.state.is_unlisted && restic.iter().flat_map(|it| &it.backups).all(|backup| backup.task.is_none()) {
         let uid = claim.uid().map(str::to_owned);
-        migrate::repository(claim, uid.as_deref(), &listed);
+        migrate::repository(&mut claim.state, uid.as_deref(), &listed, claim.policy.min_percent);
     } else {
         // Nothing says whether they are good. They can be restored by their ids.
         found.lacks_catalog = !has_catalog && !listed.is_empty();

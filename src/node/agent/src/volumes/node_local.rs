@@ -21,7 +21,7 @@ use crate::migrate;
 use crate::pods::model::Desired;
 
 /// In the data directory, and so not on a disk that is mounted for the volumes: a file for each volume.
-pub(crate) const RECORDS: &str = "agent/volumes";
+const RECORDS: &str = "agent/volumes";
 /// Appended to a volume's path: the file by which an operator accepts an empty volume, once.
 const ACCEPT: &str = ".accept-empty";
 /// The record of a volume that a move has taken to another node, or whose directory was set aside.
@@ -65,7 +65,7 @@ fn record_of(data_dir: &Path, path: &Path) -> PathBuf {
     data_dir.join(RECORDS).join(path.file_name().unwrap_or_default())
 }
 
-pub(crate) fn write_record(data_dir: &Path, path: &Path) -> io::Result<()> {
+pub(super) fn write_record(data_dir: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(data_dir.join(RECORDS))?;
     barque_process::files::write(&record_of(data_dir, path), identity(path)?.as_bytes()).map_err(|error| error.source)
 }
@@ -153,6 +153,16 @@ pub(super) fn forget(data_dir: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
+/// Starts keeping records, unless there are some. See [`migrate::unrecorded_volumes`] for the first ones.
+pub(crate) fn start_records(data_dir: &Path, volumes: &Path, ran_before: bool) -> io::Result<()> {
+    let records = data_dir.join(RECORDS);
+    if records.exists() {
+        return Ok(());
+    }
+    fs::create_dir_all(records)?;
+    migrate::unrecorded_volumes(volumes, ran_before)?.iter().try_for_each(|path| write_record(data_dir, path))
+}
+
 /// Whether the cluster knows of no use of the volume, so that this Pod may get it empty.
 pub(super) fn is_new(desired: &Desired, volume: &PersistentVolume) -> bool {
     if is_unused(volume) { !shows_use(&desired.pod) } else { migrate::was_provisioned_for(volume, desired) }
@@ -222,7 +232,7 @@ mod tests {
         fs::create_dir_all(&path).unwrap();
         // The agent's first start, and its second.
         for ran_before in [false, true] {
-            migrate::volume_records(dir.path(), &volumes, ran_before).unwrap();
+            start_records(dir.path(), &volumes, ran_before).unwrap();
             assert!(refusal(dir.path(), &path, false).contains("replaced by an empty one"));
         }
     }
@@ -232,7 +242,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("volumes/pvc-1");
         fs::create_dir_all(&path).unwrap();
-        migrate::volume_records(dir.path(), &dir.path().join("volumes"), true).unwrap();
+        start_records(dir.path(), &dir.path().join("volumes"), true).unwrap();
         ensure(dir.path(), &path, false).unwrap();
     }
 
