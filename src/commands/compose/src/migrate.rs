@@ -134,13 +134,14 @@ impl Forms {
     pub fn of(project: &Project<'_>) -> Result<Self, Error> {
         let (options, stored, services) = (project.options, &project.images.stored, project.services()?);
         let pin = |name: &str| options.chosen_images.get(&object_name(name));
+        // A tag is looked up once for all of its services.
+        let pulling = services.iter().filter(|(_, service)| service.value["pull_policy"] == "always");
+        let always_pulled: BTreeSet<&String> = pulling.filter_map(|(name, _)| pin(name)).collect();
         let (mut all, mut same_image, mut ended) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for (name, service) in &services {
             let own = object_name(name);
-            // A tag is looked up once for all of its services.
-            let wants_newest = options.pulls
-                || services.iter().any(|(other, it)| pin(other) == pin(name) && it.value["pull_policy"] == "always");
-            if pin(name).is_some_and(|pin| stored.has_image_of(&own, pin, wants_newest)) {
+            if pin(name).is_some_and(|pin| stored.has_image_of(&own, pin, options.pulls || always_pulled.contains(pin)))
+            {
                 same_image.insert(own.clone());
             }
             let may_restart = service.get(MAY_RESTART).flag()? == Some(true);

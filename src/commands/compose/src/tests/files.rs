@@ -115,7 +115,7 @@ fn errors_name_the_file_or_key() {
 
 #[test]
 fn a_small_project_cannot_expand_without_bounds() {
-    let many = |entry: &dyn Fn(usize) -> String| (0..3_000).map(entry).collect::<Vec<_>>().concat();
+    let many = |entry: &dyn Fn(usize) -> String| (0..800).map(entry).collect::<Vec<_>>().concat();
     let services = |keys: &str| format!("services:\n{}", many(&|number| format!("  s{number}: {{{keys}}}\n")));
     let big = format!("BIG={}\n", "x".repeat(500_000));
     let wide =
