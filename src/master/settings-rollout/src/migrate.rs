@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use barque_config::ServerConfig;
 use barque_config::cluster_settings::ClusterSettings;
 use barque_config::migrate::IMPLIED;
+use barque_raft::RaftStore;
 use serde_json::Value;
 
 use super::active::Active;
-use super::reports::Report;
+use super::reports::{self, Report};
 
 /// The note of the version that writes the options down.
 pub const NOTE: &str = "record what `defaults` in the masters' files implied";
@@ -58,7 +59,9 @@ pub fn written_down(
 
 /// What to publish as [`Report::digests`]. Masters of 0.6.0 would take any other digests than their own for a
 /// difference, so they are shown those of the first of them.
-pub fn digests_for_old_masters(mut others: impl Iterator<Item = Report>) -> BTreeMap<String, String> {
+pub fn digests_for_old_masters(store: &RaftStore) -> BTreeMap<String, String> {
+    let masters = reports::all(store).into_iter().filter(|(status, _)| status.member.id != store.id());
+    let mut others = masters.filter_map(|(_, report)| report);
     let mut digests = others.find(|report| report.sections.is_none()).map(|report| report.digests).unwrap_or_default();
     // They compare no such section. It makes a master that is rolled back replace this report with its own.
     digests.insert("borrowed".to_owned(), String::new());

@@ -135,6 +135,7 @@ impl Reconciler {
         let latest = latest.unwrap_or_default();
         self.refresh_digest();
         self.refresh_settled(&latest).await;
+        self.report.digests = migrate::digests_for_old_masters(&self.store);
         reports::publish(&self.store, &self.world, &self.report).await?;
         self.write_down_implied(&snapshot, &latest).await?;
         if let Some(since) = self.pending

@@ -15,7 +15,7 @@ use barque_store::{Key, MasterId, Op, Snapshot, Store, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::Ranges;
-use super::{migrate, versions};
+use super::versions;
 
 /// By member id.
 const TABLE: Table<Report> = Table::new(registry::SETTINGS_REPORTS);
@@ -98,9 +98,6 @@ pub fn failed_master(all: &[Report], version: u64) -> Option<String> {
 /// Stores this master's report unless it is current, and deletes those of removed members.
 pub async fn publish(store: &RaftStore, world: &World, report: &Report) -> Result<(), StoreError> {
     let snapshot = store.view().snapshot();
-    let others = all(store).into_iter().filter(|(status, _)| status.member.id != store.id());
-    let digests = migrate::digests_for_old_masters(others.filter_map(|(_, report)| report));
-    let report = &Report { digests, ..report.clone() };
     if of(&snapshot, store.id()).as_ref() == Some(report) {
         return Ok(());
     }

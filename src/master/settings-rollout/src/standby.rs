@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info};
 
 use super::active::Active;
+use super::migrate;
 use super::ranges::{self, Ranges};
 use super::reports::{self, Report};
 
@@ -68,6 +69,7 @@ async fn resolved(store: &RaftStore, active: &Active) {
             return;
         }
         report.conflict = found;
+        report.digests = migrate::digests_for_old_masters(store);
         if is_current && let Err(error) = reports::publish(store, &World::system(), &report).await {
             debug!(%error, "publishing this master's settings failed; retrying");
         }

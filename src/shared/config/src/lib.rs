@@ -40,6 +40,7 @@ mod storage;
 mod telemetry;
 mod timings;
 mod tls;
+mod tree;
 mod upgrades;
 mod volumes;
 mod wireguard;

@@ -9,11 +9,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Once;
 
-use barque_input::Problem;
 use serde_json::{Value, json};
 
-use crate::cluster_settings::{ClusterSettings, tree};
 use crate::source::warn;
+use crate::tree;
 
 /// Switches whose behaviour is always on. Their sections have no other option.
 pub const RETIRED: [&str; 5] =
@@ -23,7 +22,7 @@ pub const RETIRED: [&str; 5] =
 pub const IMPLIED: [&str; 2] = ["ingress.enabled", "loadBalancers.enabled"];
 
 /// The sections of [`RETIRED`], some of them twice.
-fn retired_sections() -> impl Iterator<Item = &'static str> {
+pub(crate) fn retired_sections() -> impl Iterator<Item = &'static str> {
     RETIRED.into_iter().filter_map(|option| Some(option.split_once('.')?.0))
 }
 
@@ -69,42 +68,6 @@ pub(crate) fn add_flags(flags: &mut impl Extend<(String, String)>) {
     flags.extend(all.map(|(option, value)| (option.to_owned(), value.to_owned())));
 }
 
-impl ClusterSettings {
-    /// A copy without the [`RETIRED`] keys, to be shown.
-    pub fn without_retired(&self) -> Self {
-        let mut shown = self.clone();
-        for section in retired_sections() {
-            shown.set(section, Value::Null);
-        }
-        shown
-    }
-
-    /// Completes the settings that a user submits in place of `current`.
-    ///
-    /// A [`RETIRED`] key that they leave out keeps its value. So does an option of [`IMPLIED`] that is true:
-    /// whoever unsets it, or its section, expects the default of a new cluster. Unsetting never turns one on.
-    ///
-    /// # Errors
-    /// If they give a retired key a new value other than true.
-    pub fn follow(&mut self, current: &Self) -> Result<(), Problem> {
-        let is_unset = |settings: &Self, option: &str| settings.get(option).is_none_or(Value::is_null);
-        for option in RETIRED {
-            let (new, old) = (self.get(option), current.get(option));
-            if is_unset(self, option) {
-                self.set(option, old.cloned().unwrap_or_default());
-            } else if new != old && new != Some(&Value::Bool(true)) {
-                return Err(Problem::new(option, "is always on, and cannot be switched off"));
-            }
-        }
-        for option in IMPLIED {
-            if is_unset(self, option) && current.get(option) == Some(&Value::Bool(true)) {
-                self.set(option, Value::Bool(true));
-            }
-        }
-        Ok(())
-    }
-}
-
 /// The permission bits of users other than the owner and the group.
 const OTHERS: u32 = 0o007;
 
@@ -143,28 +106,6 @@ mod tests {
             master(&mut document);
             assert_eq!(document, yaml::<Value>(new), "{old}");
         }
-    }
-
-    #[test]
-    fn a_change_keeps_retired_keys_and_cannot_switch_one_off() {
-        let (off, on) = ("releases: {strict: false}", "releases: {strict: true}");
-        for (current, submitted, expected) in [
-            (off, "{}", Some(off)),
-            (off, off, Some(off)),
-            (off, on, Some(on)),
-            (on, off, None),
-            ("{}", off, None),
-            ("{}", "{}", Some("{}")),
-            ("ingress: {enabled: true, image: a}", "{}", Some("ingress: {enabled: true}")),
-            ("ingress: {enabled: false}", "{}", Some("{}")),
-            ("loadBalancers: {enabled: true}", "loadBalancers: {}", Some("loadBalancers: {enabled: true}")),
-            ("ingress: {enabled: true}", "ingress: {enabled: false}", Some("ingress: {enabled: false}")),
-        ] {
-            let mut settings: ClusterSettings = yaml(submitted);
-            let followed = settings.follow(&yaml(current)).ok().map(|()| json!(settings));
-            assert_eq!(followed, expected.map(yaml::<Value>), "{current} to {submitted}");
-        }
-        assert_eq!(json!(yaml::<ClusterSettings>(off).without_retired()), json!({}));
     }
 
     #[test]

@@ -5,9 +5,9 @@ use std::path::Path;
 use barque_input::Problem;
 use serde_json::Value;
 
-use crate::cluster_settings::tree::{self, Tree};
 use crate::cluster_settings::{OWN_FILES, file_options};
 use crate::server::ServerConfig;
+use crate::tree::{self, Tree};
 use crate::{ConfigError, Source};
 
 /// What `barque dev` decides for each master.

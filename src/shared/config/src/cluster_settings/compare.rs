@@ -7,8 +7,8 @@ use barque_process::files;
 use serde_json::{Value, json};
 
 use super::document::{SECTIONS, chosen, file_options, sha256};
-use super::tree;
 use crate::server::ServerConfig;
+use crate::tree;
 
 /// The sections that should be the same on all masters, by name.
 pub fn compared_sections() -> Vec<&'static str> {

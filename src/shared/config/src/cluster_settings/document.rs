@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::tree::{self, Tree};
 use crate::server::ServerConfig;
+use crate::tree::{self, Tree};
 use crate::{LoadBalancersConfig, migrate};
 
 /// The sections of [`ServerConfig`] that the cluster can hold.

@@ -1,10 +1,10 @@
 //! The settings that live in the cluster (docs/operate/cluster-settings.md): one document in the
 //! shape of `server.yaml`, which each master merges under its own file when it starts.
 
+mod change;
 mod compare;
 mod document;
 mod local;
-pub(crate) mod tree;
 
 use std::path::{Path, PathBuf};
 
