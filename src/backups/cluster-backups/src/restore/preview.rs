@@ -141,7 +141,7 @@ impl Preview {
     fn settings(&mut self, backup: &Snapshot, seen: &LastSeen) -> Result<(), DecodeError> {
         let present = read_settings(&seen.records)?.unwrap_or_default();
         let Some(old) = read_settings(backup)? else { return Ok(()) };
-        let changed = old.changes_since(&present);
+        let changed = old.without_retired().changes_since(&present.without_retired());
         for option in &changed {
             let weakens = PROTECTIVE.iter().any(|section| option.split('.').next() == Some(*section));
             self.add("settings", weakens, format!("{option} goes back to {}", shown(old.get(option))));
