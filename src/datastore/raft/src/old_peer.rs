@@ -10,8 +10,9 @@ use barque_raft_model::version::{OLDEST_MEMBER, is_too_old};
 /// A running member that is too old.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "master {name} runs {version}, and this version cannot serve beside it: upgrade the cluster to {oldest} first, \
-     or stop {name} until it has this version",
+    "master {name} runs {version}, and this version cannot serve beside it: install the previous version on this \
+     master again, and upgrade the cluster to {oldest} first; if most masters have already served with this \
+     version, install it on {name} instead",
     oldest = OLDEST_MEMBER
 )]
 pub struct OldPeer {
@@ -37,6 +38,7 @@ mod tests {
     fn only_an_old_peer_of_this_epoch_or_a_later_one_counts() {
         let old = OldPeer::of("m2", "0.5.0", 7, Epoch(0)).unwrap().to_string();
         assert!(old.starts_with("master m2 runs 0.5.0,") && old.contains("to 0.6.0 first"), "{old}");
+        assert!(old.contains("install the previous version on this master again"), "{old}");
         assert_eq!(OldPeer::of("m2", "0.6.0", 7, Epoch(0)), None);
         assert_eq!(OldPeer::of("m2", "0.5.0", 7, Epoch(1)), None);
     }
