@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use barque_admin::remote::{Remote, RemoteArgs};
 use barque_admin::routes::GetSettings;
 use barque_config::cluster_settings::ClusterSettings;
-use barque_config::migrate::{IMPLIED, RETIRED};
+use barque_config::migrate::IMPLIED;
 use barque_input::Problem;
 use barque_process::errln;
 use clap::Subcommand;
@@ -112,10 +112,9 @@ pub async fn run(args: RemoteArgs, action: ConfigAction, output: Output) -> Resu
     Ok(())
 }
 
-/// Without the retired keys, which are stored only for masters of 0.6.0.
+/// Without the retired keys, which are stored only for masters of 0.6.0. A change of one is still named.
 fn shown(mut version: Version) -> Version {
     version.settings = version.settings.without_retired();
-    version.changed.retain(|option| !RETIRED.contains(&option.as_str()));
     version
 }
 
@@ -200,7 +199,10 @@ mod tests {
         let settings = serde_json::from_value(json!({"traefik": {"strict": true}, "vip": "192.0.2.9"})).unwrap();
         let changed = vec!["traefik.strict".to_owned(), "vip".to_owned()];
         let version = shown(Version { settings, changed, ..Version::default() });
-        assert_eq!((json!(version.settings), json!(version.changed)), (json!({"vip": "192.0.2.9"}), json!(["vip"])));
+        assert_eq!(
+            (json!(version.settings), json!(version.changed)),
+            (json!({"vip": "192.0.2.9"}), json!(["traefik.strict", "vip"]))
+        );
     }
 
     #[test]
