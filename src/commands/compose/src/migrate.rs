@@ -231,7 +231,7 @@ impl Forms {
     }
 
     /// Whether the service stays without `init` and `host-gateway`. Its lack of [`UNKNOWN_KEYS`] remembers that.
-    pub fn lacks_agent_keys(&self, service: &str) -> bool {
+    fn lacks_agent_keys(&self, service: &str) -> bool {
         self.without_agent_keys.contains(&object_name(service))
     }
 }
@@ -273,6 +273,13 @@ pub fn against_agent_keys(project: &Project<'_>, service: &str, is_stored_job: b
         return Some(WHY.to_owned());
     }
     project.forms.lacks_agent_keys(service).then(|| format!("{WHY}; to run it now, add `{MAY_RESTART}: true` to it"))
+}
+
+/// Whether a service's workload gets no [`UNKNOWN_KEYS`]. One that lacks them is not changed for an empty list.
+/// `has_keys`: the project has unknown keys, or the workload gets `init` or `host-gateway`.
+pub fn stays_unrecorded(project: &Project<'_>, service: &str, has_keys: bool) -> bool {
+    let live = project.images.stored.newest.get(&object_name(service));
+    project.forms.lacks_agent_keys(service) || (!has_keys && live.is_some_and(|workload| !workload.records_keys))
 }
 
 /// Whether the cluster has the service's Job with this spec.

@@ -164,10 +164,12 @@ fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Node<'_
     {
         signal::set(&mut spec, &stop_signal);
     }
+    let mut has_agent_keys = false;
     if records_keys {
         let obstacle = migrate::against_agent_keys(project, name, is_stored_job(&spec));
         for (key, value) in agent_keys::annotations(name, service, obstacle.as_deref())? {
             spec["template"]["metadata"]["annotations"][key] = json!(value);
+            has_agent_keys = true;
         }
     }
     let workload = if kind == "Job" { job_name(name, &spec) } else { name.to_owned() };
@@ -189,8 +191,9 @@ fn convert(project: &mut Project<'_>, plan: &Plan, name: &str, service: &Node<'_
     if let Some(pin) = migrate::deferred_pin(project, name, service) {
         metadata["annotations"][migrate::DEFERRED_PIN] = json!(pin);
     }
-    if records_keys && !project.forms.lacks_agent_keys(name) {
-        metadata["annotations"][UNKNOWN_KEYS] = json!(json!(service.log.unknown_paths()).to_string());
+    let unknown_keys = service.log.unknown_paths();
+    if records_keys && !migrate::stays_unrecorded(project, name, has_agent_keys || !unknown_keys.is_empty()) {
+        metadata["annotations"][UNKNOWN_KEYS] = json!(json!(unknown_keys).to_string());
     }
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
     project.add(service, &workload, object)?;

@@ -51,3 +51,12 @@ fn only_a_key_that_was_waived_before_is_a_warning() {
         assert_eq!(apply(&typo, Some(&live), &[]).unwrap_err().location, "services.web.volume");
     }
 }
+
+#[test]
+fn an_empty_record_of_keys_changes_no_workload() {
+    let text = web("restart: always");
+    let unrecorded = run(&[&text], &[]).unwrap();
+    assert_eq!(apply(&text, Some(&unrecorded), &[]).unwrap().objects, unrecorded.objects);
+    let with_init = apply(&web("restart: always, init: true"), Some(&unrecorded), &[]).unwrap();
+    assert_eq!(with_init.find("Deployment", "web")["metadata"]["annotations"][crate::images::UNKNOWN_KEYS], "[]");
+}
