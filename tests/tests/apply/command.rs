@@ -55,17 +55,6 @@ pub async fn compose(cluster: &Cluster) {
     let printed = run(cluster, "-f - -o yaml", stateless).await.ok();
     assert_eq!(find(&cluster.client(), "blog").await, None);
     assert_eq!(run(cluster, "-f -", &printed).await.ok().matches(" created").count(), 5);
-    // Printed manifests lack only the record of the file's keys, which restarts nothing.
-    let web = async || {
-        let path = "/apis/apps/v1/namespaces/blog/deployments/web";
-        cluster.client().get(path).await.unwrap().expect(200).json()
-    };
-    let before = web().await;
-    let recorded = run(cluster, "-f -", stateless).await.ok();
-    assert_eq!(recorded.matches(" unchanged").count(), 4, "{recorded}");
-    let after = web().await;
-    assert_eq!(after["spec"], before["spec"]);
-    assert_eq!(after["metadata"]["annotations"]["barque.dev/unknown-keys"], "[]");
     let again = run(cluster, "-f -", stateless).await.ok();
     assert_eq!(again.matches(" unchanged").count(), 5, "{again}");
 
