@@ -54,7 +54,7 @@ async fn packages_run_a_pod_and_keep_data_on_removal() {
 
     let pids = "systemctl show --value --property MainPID barque barque-agent | xargs";
     let before = sh(pids).await;
-    assert!(sh(INSTALL).await.contains("one machine at a time"));
+    assert!(sh(INSTALL).await.contains("barque cluster upgrade --restart-only"));
     assert_eq!(sh(pids).await, before, "an upgrade restarts nothing");
     sh("dpkg --no-triggers --purge barque; test ! -e /usr/bin/barque; test -s /var/lib/barque/identity.json").await;
     assert_eq!(sh(pids).await.trim(), "0 0");
@@ -63,7 +63,7 @@ async fn packages_run_a_pod_and_keep_data_on_removal() {
     sh("cmp /usr/lib/systemd/system/barque.service /run/systemd/system/barque.service").await;
     sh("systemctl start barque").await;
     let before = sh(pids).await;
-    assert!(sh(&format!("{RPM} --reinstall /run/dist/*.rpm")).await.contains("one machine at a time"));
+    assert!(sh(&format!("{RPM} --reinstall /run/dist/*.rpm")).await.contains("barque cluster upgrade --restart-only"));
     assert_eq!(sh(pids).await, before, "an upgrade restarts nothing");
     sh(&format!("{RPM} --erase barque; test ! -e /usr/bin/barque; test -s /var/lib/barque/identity.json")).await;
     assert_eq!(sh(pids).await.trim(), "0 0");
