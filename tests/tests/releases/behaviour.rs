@@ -188,15 +188,15 @@ async fn a_policy_for_pods_applies_to_a_deployments_pods(client: &Client, guest:
 async fn an_apply_restarts_what_reads_a_changed_config_map(client: &Client) {
     let mut reader = pod("reader");
     reader["spec"]["containers"][0]["envFrom"] = json!([{"configMapRef": {"name": "password"}}]);
-    for value in ["old", "new"] {
+    for (value, rollouts) in [("old", 1), ("new", 2)] {
         let settings =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "password"}, "data": {"A": value}});
         let list = json!({"apiVersion": "v1", "kind": "List", "items": [settings, deployment(&reader)]});
         create(client, "/barque/v1/apply?fieldManager=test&namespace=default", &list).await;
+        let has_them = |list: &Value| list["items"].as_array().is_some_and(|items| items.len() == rollouts);
+        let sets = "/apis/apps/v1/namespaces/default/replicasets?labelSelector=app%3Dreader";
+        await_object(client, sets, &format!("has {rollouts} rollouts"), has_them).await;
     }
-    let has_two = |list: &Value| list["items"].as_array().is_some_and(|items| items.len() == 2);
-    let sets = "/apis/apps/v1/namespaces/default/replicasets?labelSelector=app%3Dreader";
-    await_object(client, sets, "has a second rollout", has_two).await;
 }
 
 async fn a_read_write_once_claim_stays_on_one_node(client: &Client) {
