@@ -251,5 +251,5 @@ async fn revoking_is_refused_while_older_masters_may_run() {
     expect_refusal(&cluster, "node", "sim-0", "cannot enforce").await;
     let _ = cluster.client().delete("/api/v1/nodes/sim-0").await.unwrap().expect(200);
     let list = barque(&cluster, &["cluster", "revocations"]).await.unwrap();
-    assert!(list.contains("cannot enforce") && !list.contains("sim-0"), "{list}");
+    assert!(list.contains("revocations are not enforced") && !list.contains("sim-0"), "{list}");
 }

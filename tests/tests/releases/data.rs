@@ -61,6 +61,15 @@ impl Expected {
         }
     }
 
+    /// That of a revision which no leader watches is not stored, so its wording may change.
+    fn drop_computed_messages(&mut self) {
+        let revisions =
+            self.records.get_mut("/barque/v1/releases/default").and_then(|list| list["items"].as_array_mut());
+        for revision in revisions.into_iter().flatten().filter(|revision| revision["phase"] == "Progressing") {
+            revision.as_object_mut().unwrap().remove("message");
+        }
+    }
+
     /// A restore of the cluster annotates each Node as awaited, and cancels a volume's restore that was copying.
     fn allow_for_restore(&mut self) {
         for path in ["/api/v1/nodes", "/api/v1/persistentvolumes"] {
@@ -123,6 +132,7 @@ impl Fixture {
         let master = Master::unpack(archive).await;
         let mut expected: Expected = serde_json::from_str(&read(master.home(), "expected.json")).unwrap();
         expected.add_unset_keys();
+        expected.drop_computed_messages();
         Self { master, expected }
     }
 

@@ -22,7 +22,8 @@ fn promises(help: &str) -> BTreeSet<String> {
             promises.insert(if found.get(3).is_some() { format!("{name} VALUE") } else { name.clone() });
             promises.extend(found.get(1).map(|short| format!("{name} as {}", short.as_str())));
         }
-        for found in detail.captures_iter(line) {
+        // A default that depends on something is explained in a sentence, whose wording may change.
+        for found in detail.captures_iter(line).filter(|found| !found[2].contains(" if ")) {
             promises.extend(found[2].split(", ").map(|value| format!("{name} {}: {value}", &found[1])));
         }
         aliases.extend(alias.captures(line).map(|found| (name.clone(), found[1].to_owned())));
