@@ -39,7 +39,6 @@ test: packages ## Run the tests in the crates, and one real cluster (ARGS="failo
 	@$(call need,python3-aiosmtpd)
 ifeq ($(ARGS),)
 	$(call nextest,--profile quick $(QUICK_TARGETS))
-	cargo test $(WORKSPACE) --doc -q
 	@printf '\n%s\n%s\n' 'Left to `make test-all`: all other clusters, with kubectl, Helm, operators, the web console, separate hosts,' \
 	  'upgrades and injected faults; and the simulation. `make test ARGS=NAME` runs one of them.'
 else

@@ -8,24 +8,7 @@
 //!                                          └──estimate(declared sizes)──► cost range
 //! ```
 //!
-//! The way of use:
-//!
-//! ```
-//! use barque_cel::{DeclType, Env, Value, limits};
-//! use serde_json::json;
-//! use std::sync::Arc;
-//!
-//! // Types come from a structural OpenAPI schema ...
-//! let schema = json!({"type": "object", "properties": {"replicas": {"type": "integer"}}});
-//! let decl: Arc<DeclType> = DeclType::from_schema(&schema, true).expect("exposed to CEL");
-//! let env = Env::kubernetes().variable("self", decl.cel_type());
-//! let program = env.compile("self.replicas > 3").expect("compiles");
-//! // ... and values are views on JSON, nothing is copied.
-//! let object = json!({"replicas": 4});
-//! let this = Value::typed(&object, &decl).expect("an object");
-//! let done = program.evaluate(&[("self", this)], limits::PER_CALL_LIMIT);
-//! assert!(matches!(done.result, Ok(Value::Bool(true))));
-//! ```
+//! The test `a_rule_is_compiled_for_a_schema_and_evaluated` shows the way of use.
 //!
 //! Semantics, costs and messages follow cel-go and Kubernetes'
 //! `k8s.io/apiserver/pkg/cel`, where clients can see them.

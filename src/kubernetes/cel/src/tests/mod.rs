@@ -6,7 +6,21 @@ mod typed;
 
 use serde_json::{Value as Json, json};
 
-use crate::{Env, EvalError, Type, Value, limits};
+use crate::{DeclType, Env, EvalError, Type, Value, limits};
+
+#[test]
+fn a_rule_is_compiled_for_a_schema_and_evaluated() {
+    // Types come from a structural OpenAPI schema ...
+    let schema = json!({"type": "object", "properties": {"replicas": {"type": "integer"}}});
+    let decl = DeclType::from_schema(&schema, true).expect("exposed to CEL");
+    let env = Env::kubernetes().variable("self", decl.cel_type());
+    let program = env.compile("self.replicas > 3").expect("compiles");
+    // ... and values are views on JSON, nothing is copied.
+    let object = json!({"replicas": 4});
+    let this = Value::typed(&object, &decl).expect("an object");
+    let done = program.evaluate(&[("self", this)], limits::PER_CALL_LIMIT);
+    assert!(matches!(done.result, Ok(Value::Bool(true))));
+}
 
 /// What an expression over the JSON variable `x` gives, as JSON.
 fn eval_with(expression: &str, x: &Json) -> Result<Json, String> {
