@@ -28,7 +28,7 @@ dependencies() {
 mkdir -p "$source/today/src"
 touch "$source/today/src/lib.rs"
 {
-  printf '%s\n' '[package]' 'name = "today"' 'edition = "2024"' '[dependencies]'
+  printf '%s\n' '[package]' 'name = "today"' 'edition = "2024"' '[lints]' '[dependencies]'
   # Not another version of what the revision has: two of them can conflict.
   awk -F '"' '{ split($1, words, " "); name = words[1] } NR == FNR { old[name] = $2; next } !(name in old) || old[name] == $2' \
     <(dependencies "$source/Cargo.toml") <(dependencies Cargo.toml)
